@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_core::auth::{AllowAll, Authorizer};
-use tidelog_core::config::{Config, HostPort};
-use tidelog_core::{Core, DataDir, Environment, Listener, ListenerName, RunError, StartError};
+use tidelog_core::config::{Config, HostPort, Settings};
+use tidelog_core::{
+    Core, DataDir, Endpoint, Environment, Listener, ListenerName, RunError, StartError,
+};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
-use crate::{grpc, http};
+use crate::{grpc, http, kafka, listener};
 
 /// How often a stopping broker checks whether its calls have ended.
 const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -39,6 +41,19 @@ pub struct ListenerAddress {
     pub advertised: HostPort,
 }
 
+impl ListenerAddress {
+    /// Unless `advertised` is set, advertises the host of `bind` with the port that was bound.
+    fn of(
+        listener: &dyn Listener,
+        bind: &HostPort,
+        advertised: Option<&HostPort>,
+    ) -> std::io::Result<Self> {
+        let bound = listener.address()?;
+        let default = || HostPort { host: bind.host.clone(), port: bound.port() };
+        Ok(Self { bound, advertised: advertised.cloned().unwrap_or_else(default) })
+    }
+}
+
 /// A running broker. If it is dropped without [`Broker::stop`], it closes its listeners immediately
 /// and its Raft groups soon after.
 #[derive(Debug)]
@@ -55,7 +70,7 @@ pub struct Broker {
 #[derive(Debug)]
 #[must_use]
 pub struct Builder {
-    config: Config,
+    config: Settings,
     env: Environment,
     authorizer: Arc<dyn Authorizer>,
 }
@@ -89,9 +104,10 @@ impl Broker {
         Self::builder(config, env).start()
     }
 
-    /// Prepares a broker that needs more than a configuration, such as an authorizer.
-    pub fn builder(config: Config, env: Environment) -> Builder {
-        Builder { config, env, authorizer: Arc::new(AllowAll) }
+    /// Prepares a broker that needs more than a [`Config`]: the Kafka listener of [`Settings`], or an
+    /// authorizer.
+    pub fn builder(config: impl Into<Settings>, env: Environment) -> Builder {
+        Builder { config: config.into(), env, authorizer: Arc::new(AllowAll) }
     }
 
     async fn bind_and_serve(
@@ -103,6 +119,7 @@ impl Broker {
         let client = bind(&config, &env, ListenerName::Client, &mut addresses).await?;
         let internal = bind(&config, &env, ListenerName::Internal, &mut addresses).await?;
         let mut monitoring = bind(&config, &env, ListenerName::Http, &mut addresses).await?;
+        let kafka = bind_kafka(&config, &env, &mut addresses).await?;
         // Request an id only after all local checks, so that a failed start does not use one up.
         let core = tokio::select! {
             biased;
@@ -115,15 +132,20 @@ impl Broker {
         info!(?config, "effective configuration");
 
         let mut listeners = JoinSet::new();
-        listeners.spawn(grpc::serve_clients(&core, client));
+        let permits = listener::client_permits(config);
+        listeners.spawn(grpc::serve_clients(&core, client, Arc::clone(&permits)));
+        if let Some(kafka) = kafka {
+            listeners.spawn(kafka::serve(Arc::clone(&core), kafka, permits));
+        }
         listeners.spawn(grpc::serve_peers(&core, internal));
         let monitored = Some(Arc::clone(&core));
         listeners.spawn(async move { http::serve(monitored, &mut *monitoring).await });
 
-        let names = [ListenerName::Client, ListenerName::Http, ListenerName::Internal];
-        let advertised = names.map(|name| (name, addresses[name.as_str()].advertised.clone()));
+        let advertised = [Endpoint::Client, Endpoint::Http, Endpoint::Internal, Endpoint::Kafka]
+            .into_iter()
+            .filter_map(|name| Some((name, addresses.get(name.as_str())?.advertised.clone())));
         let (run, (has_ended, ended)) =
-            (Arc::clone(&core).run(advertised.into()), watch::channel(false));
+            (Arc::clone(&core).run(advertised.collect()), watch::channel(false));
         let main_task = Mutex::new(Some(tokio::spawn(async move {
             let result = run.await;
             has_ended.send_replace(true);
@@ -179,8 +201,8 @@ impl Broker {
         self.end_tasks();
         let calls_deadline = deadline.min(Instant::now() + within / STREAMS_SHARE);
         let closed = async {
-            // The two gRPC listeners end by themselves. The HTTP listener is aborted below.
-            for _ in 0..2 {
+            // The HTTP listener is aborted below. The others end by themselves.
+            while self.listeners.len() > 1 {
                 self.listeners.join_next().await;
             }
         };
@@ -233,13 +255,24 @@ async fn bind(
     let listener = config.listener(name);
     let failed = |source| StartError::Bind { name, address: listener.bind.clone(), source };
     let bound = env.network.bind(name, &listener.bind).await.map_err(failed)?;
-    let address = bound.address().map_err(failed)?;
-    let advertised = config
-        .advertised(name)
-        .cloned()
-        .unwrap_or_else(|| HostPort { host: listener.bind.host.clone(), port: address.port() });
-    addresses.insert(name.as_str(), ListenerAddress { bound: address, advertised });
+    let address = ListenerAddress::of(&*bound, &listener.bind, config.advertised(name));
+    addresses.insert(name.as_str(), address.map_err(failed)?);
     Ok(bound)
+}
+
+/// Binds the Kafka listener, unless it is off, and adds its addresses to `addresses`.
+async fn bind_kafka(
+    config: &Settings,
+    env: &Environment,
+    addresses: &mut BTreeMap<&'static str, ListenerAddress>,
+) -> Result<Option<Box<dyn Listener>>, StartError> {
+    let Some(bind) = &config.kafka.bind else { return Ok(None) };
+    let endpoint = Endpoint::Kafka;
+    let failed = |source| StartError::BindOptional { endpoint, address: bind.clone(), source };
+    let bound = env.network.bind_optional(endpoint, bind).await.map_err(failed)?;
+    let address = ListenerAddress::of(&*bound, bind, config.kafka.advertised.as_ref());
+    addresses.insert(endpoint.as_str(), address.map_err(failed)?);
+    Ok(Some(bound))
 }
 
 /// Waits until `deadline` for client calls to end, then closes the connections that are still open.

@@ -11,6 +11,7 @@
 //! | Listener | Front end | Callers |
 //! |---|---|---|
 //! | `client` | `grpc` | producers, consumers and operators |
+//! | `kafka` | `kafka` | Kafka clients and tools; off by default |
 //! | `internal` | `grpc` | other brokers: Raft, metadata commands and forwarded calls |
 //! | `http` | `http` | monitoring: `/metrics`, `/healthz` and `/readyz` |
 //!
@@ -22,6 +23,7 @@ pub mod access;
 mod broker;
 mod grpc;
 mod http;
+mod kafka;
 mod listener;
 pub mod logging;
 
@@ -29,7 +31,8 @@ pub use broker::{Broker, Builder, ListenerAddress};
 #[cfg(tidelog_faults)]
 pub use tidelog_core::faults;
 pub use tidelog_core::{
-    BoundNetwork, Config, Environment, Format, FormationError, Identity, IdentityError, Listener,
-    ListenerName, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap, Pair, Put, RunError,
-    SledMaps, Software, StartError, TcpNetwork, config, formats, limits, software,
+    BoundNetwork, Config, Endpoint, Environment, Format, FormationError, Identity, IdentityError,
+    Listener, ListenerName, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap, Pair, Put,
+    RunError, Settings, SledMaps, Software, StartError, TcpNetwork, config, formats, limits,
+    software,
 };

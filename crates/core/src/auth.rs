@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::network::ListenerName;
+use crate::network::Endpoint;
 
 /// Decides whether a caller may do something. It is asked for every batch, so it must be fast.
 pub trait Authorizer: Send + Sync + fmt::Debug + 'static {
@@ -30,7 +30,7 @@ pub struct Caller {
     /// The caller's identity.
     pub principal: Principal,
     /// The listener that received the request.
-    pub listener: ListenerName,
+    pub listener: Endpoint,
     /// The name that the client gave itself, such as gRPC's user agent. It is not verified.
     pub client_id: String,
 }
@@ -39,7 +39,7 @@ pub struct Caller {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Principal {
-    /// Any caller on the client listener.
+    /// Any caller on the client listener or the Kafka listener.
     Anonymous,
     /// Any caller on the internal listener, which is assumed to be another broker.
     Broker,

@@ -14,25 +14,27 @@ use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
 use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
-use crate::config::Config;
+use crate::config::{Config, KafkaConfig, Settings};
 use crate::coordinator::{Lags, Sessions};
 use crate::environment::Environment;
 use crate::limits;
 use crate::limits::budget::Budget;
 use crate::metrics::counters::Counters;
 
-use crate::{GaugeGuard, metrics};
+use crate::{GaugeGuard, KafkaCounters, metrics};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 #[derive(Debug)]
 pub struct Core {
     pub(crate) config: Config,
+    pub(crate) kafka: KafkaConfig,
     pub(crate) env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) handshake: Arc<Handshake>,
     /// Serves other brokers: only the handshake at first, and all Raft traffic once the node runs.
     pub(crate) raft: watch::Sender<RaftServer>,
     pub(crate) counters: Counters,
+    kafka_counters: KafkaCounters,
     /// The sessions of consumer group members.
     pub(crate) sessions: Sessions,
     /// The measured lag of consumer groups.
@@ -72,7 +74,7 @@ pub(crate) enum Phase {
 
 impl Core {
     pub(crate) fn new(
-        config: Config,
+        Settings { config, kafka }: Settings,
         env: Environment,
         identity: Option<Identity>,
         authorizer: Arc<dyn Authorizer>,
@@ -83,11 +85,13 @@ impl Core {
         let validations_max = limits::validations_max(&config);
         Arc::new(Self {
             config,
+            kafka,
             env,
             authorizer,
             raft: watch::Sender::new(RaftServer::unformed(Arc::clone(&handshake) as _)),
             handshake,
             counters: Counters::default(),
+            kafka_counters: KafkaCounters::default(),
             sessions: Sessions::default(),
             lags: Lags::default(),
             in_flight: Budget::new(in_flight.bytes()),
@@ -163,6 +167,16 @@ impl Core {
     /// The effective configuration.
     pub const fn config(&self) -> &Config {
         &self.config
+    }
+
+    /// The effective configuration of the Kafka listener.
+    pub const fn kafka_config(&self) -> &KafkaConfig {
+        &self.kafka
+    }
+
+    /// The counters of the Kafka listener.
+    pub const fn kafka_counters(&self) -> &KafkaCounters {
+        &self.kafka_counters
     }
 
     /// The memory budget for partially received requests and large unsent responses.

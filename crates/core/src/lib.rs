@@ -47,7 +47,8 @@
 //! - Only Raft decides what is committed, and no read goes beyond the high watermark.
 //! - A call is authorized on the broker where it enters, and is forwarded at most once.
 //! - Only a committed metadata command deletes a replica.
-//! - No call waits for memory. Producers are told to retry, and consumers get smaller responses.
+//! - Memory is reserved before it is used. Without it, producers are told to retry or are slowed
+//!   down, and consumers get smaller responses.
 //! - All I/O, time and randomness come from the [`Environment`], so a simulation is repeatable.
 
 mod api;
@@ -72,7 +73,9 @@ mod replicas;
 mod session;
 
 pub use api::fetch::{Fetched, READ_BYTES_MIN, Reader, Start};
-pub use api::produce::Appender;
+pub use api::lookup::{Found, Lookup};
+pub use api::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef};
+pub use api::produce::{Ack, Appender};
 pub use api::{PartitionRef, exhausted, invalid, size, time};
 pub use bootstrap::DataDir;
 pub use bootstrap::error::{RunError, StartError};
@@ -80,13 +83,14 @@ pub use bootstrap::formation::FormationError;
 pub use bootstrap::identity::{Identity, IdentityError};
 pub use cluster::log_names::WithTopicNames;
 pub use cluster::view::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
-pub use config::Config;
+pub use config::{Config, Settings};
 pub use environment::{Environment, LogFilter, software};
 pub use formats::{Format, formats};
 pub use limits::budget::{Budget, Reservation};
 pub use metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
 pub use metrics::counters::GaugeGuard;
-pub use network::{BoundNetwork, Listener, ListenerName, Network, TcpNetwork};
+pub use metrics::kafka::KafkaCounters;
+pub use network::{BoundNetwork, Endpoint, Listener, ListenerName, Network, TcpNetwork};
 pub use session::Session;
 pub use tidelog_proto::v1::Error;
 pub use tidelog_raft::BoxedIo;

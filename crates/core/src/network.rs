@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 
 use crate::config::HostPort;
 
-/// One of a broker's listeners.
+/// One of the listeners that every broker has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ListenerName {
     /// gRPC for clients.
@@ -41,6 +41,49 @@ impl fmt::Display for ListenerName {
     }
 }
 
+/// Any listener of a broker, including those that are off by default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Endpoint {
+    /// gRPC for clients.
+    Client,
+    /// gRPC between brokers.
+    Internal,
+    /// HTTP for monitoring.
+    Http,
+    /// Kafka's protocol.
+    Kafka,
+}
+
+impl Endpoint {
+    /// The name, as in the configuration and in the broker registry.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Client => ListenerName::Client.as_str(),
+            Self::Internal => ListenerName::Internal.as_str(),
+            Self::Http => ListenerName::Http.as_str(),
+            Self::Kafka => "kafka",
+        }
+    }
+}
+
+impl From<ListenerName> for Endpoint {
+    fn from(name: ListenerName) -> Self {
+        match name {
+            ListenerName::Client => Self::Client,
+            ListenerName::Internal => Self::Internal,
+            ListenerName::Http => Self::Http,
+        }
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
 /// Creates listeners.
 pub trait Network: Send + Sync + fmt::Debug + 'static {
     /// Listens at `address`.
@@ -49,6 +92,16 @@ pub trait Network: Send + Sync + fmt::Debug + 'static {
         name: ListenerName,
         address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
+
+    /// Listens at `address` for a protocol that is off by default. Unless an implementation
+    /// overrides this, it binds a further client listener.
+    fn bind_optional<'a>(
+        &'a self,
+        _endpoint: Endpoint,
+        address: &'a HostPort,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        self.bind(ListenerName::Client, address)
+    }
 }
 
 /// Accepts connections.
@@ -61,6 +114,11 @@ pub trait Listener: Send + 'static {
 
     /// Accepts the next connection. Cancel safe.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>>;
+
+    /// Like [`Listener::accept`], and also returns the client's address if it is known.
+    fn accept_from(&mut self) -> BoxFuture<'_, io::Result<(BoxedIo, Option<SocketAddr>)>> {
+        Box::pin(async move { Ok((self.accept().await?, None)) })
+    }
 }
 
 /// TCP, with `TCP_NODELAY` on each connection.
@@ -86,15 +144,20 @@ impl Listener for TcpListener {
     }
 
     fn accept(&mut self) -> BoxFuture<'_, io::Result<BoxedIo>> {
+        Box::pin(async move { Ok(self.accept_from().await?.0) })
+    }
+
+    fn accept_from(&mut self) -> BoxFuture<'_, io::Result<(BoxedIo, Option<SocketAddr>)>> {
         Box::pin(async move {
-            let (stream, _) = TcpListener::accept(self).await?;
+            let (stream, peer) = TcpListener::accept(self).await?;
             stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as BoxedIo)
+            Ok((Box::new(stream) as BoxedIo, Some(peer)))
         })
     }
 }
 
-/// Listeners that are already bound, for tests that let the system choose ports.
+/// Listeners that are already bound, for tests that let the system choose ports. Optional
+/// listeners are bound when the broker starts.
 #[derive(Default)]
 pub struct BoundNetwork(Mutex<HashMap<ListenerName, Box<dyn Listener>>>);
 
@@ -121,5 +184,13 @@ impl Network for BoundNetwork {
         let listener = self.0.locked().remove(&name);
         let taken = || io::Error::new(io::ErrorKind::AddrInUse, "listener is already in use");
         Box::pin(std::future::ready(listener.ok_or_else(taken)))
+    }
+
+    fn bind_optional<'a>(
+        &'a self,
+        _endpoint: Endpoint,
+        address: &'a HostPort,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        TcpNetwork.bind(ListenerName::Client, address)
     }
 }

@@ -6,7 +6,7 @@ use tidelog_types::ErrorCode;
 use tracing::debug;
 
 use crate::auth::{Caller, Operation, Principal, Resource};
-use crate::network::ListenerName;
+use crate::network::Endpoint;
 use crate::{Core, Error};
 
 /// One caller's access to the broker. Every method authorizes the caller first. Cloning is cheap.
@@ -20,10 +20,10 @@ impl Core {
     /// Opens a session for a client of `listener`. Callers on the internal listener are brokers,
     /// and all others are anonymous.
     #[must_use]
-    pub fn session(self: &Arc<Self>, listener: ListenerName, client_id: &str) -> Session {
+    pub fn session(self: &Arc<Self>, listener: Endpoint, client_id: &str) -> Session {
         let principal = match listener {
-            ListenerName::Internal => Principal::Broker,
-            ListenerName::Client | ListenerName::Http => Principal::Anonymous,
+            Endpoint::Internal => Principal::Broker,
+            Endpoint::Client | Endpoint::Http | Endpoint::Kafka => Principal::Anonymous,
         };
         let caller = Arc::new(Caller { principal, listener, client_id: client_id.to_owned() });
         Session { core: Arc::clone(self), caller }
@@ -36,9 +36,12 @@ impl Session {
         self.core.stopped()
     }
 
-    /// The only place that asks the authorizer. Brokers are trusted, because a forwarded call was
+    /// Whether the caller may perform `operation` on `resource`.
+    ///
+    /// This is the only place that asks the authorizer. Brokers are trusted, because a forwarded call was
     /// authorized where it entered.
-    fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
+    #[must_use]
+    pub fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.caller.principal == Principal::Broker
             || self.core.authorizer.allows(&self.caller, operation, resource)
     }
@@ -81,7 +84,7 @@ impl Session {
         self.caller.principal != Principal::Broker
     }
 
-    pub(crate) fn listener(&self) -> ListenerName {
+    pub(crate) fn listener(&self) -> Endpoint {
         self.caller.listener
     }
 

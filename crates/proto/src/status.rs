@@ -78,6 +78,8 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::GroupIdNotFound => Code::NotFound,
         ErrorCode::LeaderNotAvailable
         | ErrorCode::NotLeader
+        | ErrorCode::FencedLeaderEpoch
+        | ErrorCode::UnknownLeaderEpoch
         | ErrorCode::NotController
         | ErrorCode::NotCoordinator
         | ErrorCode::CoordinatorLoadInProgress
@@ -103,6 +105,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::InvalidSessionTimeout
         | ErrorCode::InvalidCommitOffsetSize
         | ErrorCode::InvalidRegularExpression
+        | ErrorCode::UnsupportedAssignor
         | ErrorCode::InvalidRequest
         | ErrorCode::InvalidRecord
         | ErrorCode::CorruptMessage
@@ -112,6 +115,9 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::InvalidProducerEpoch
         | ErrorCode::UnknownProducerId
         | ErrorCode::UnknownMemberId
+        | ErrorCode::IllegalGeneration
+        | ErrorCode::InconsistentGroupProtocol
+        | ErrorCode::RebalanceInProgress
         | ErrorCode::NonEmptyGroup
         | ErrorCode::FencedInstanceId
         | ErrorCode::FencedMemberEpoch

@@ -166,6 +166,18 @@ error_codes! {
     GroupAuthorizationFailed = 30, "GROUP_AUTHORIZATION_FAILED", Invalid;
     /// The caller lacks a permission on the cluster.
     ClusterAuthorizationFailed = 31, "CLUSTER_AUTHORIZATION_FAILED", Invalid;
+    /// The generation of a classic consumer group has ended. The member must rejoin.
+    IllegalGeneration = 22, "ILLEGAL_GENERATION", Invalid;
+    /// The members of the consumer group use another protocol.
+    InconsistentGroupProtocol = 23, "INCONSISTENT_GROUP_PROTOCOL", Invalid;
+    /// A classic consumer group is rebalancing. The member must rejoin.
+    RebalanceInProgress = 27, "REBALANCE_IN_PROGRESS", Invalid;
+    /// The client's leader epoch is older than the broker's.
+    FencedLeaderEpoch = 74, "FENCED_LEADER_EPOCH", Redirect;
+    /// The client's leader epoch is newer than the broker's.
+    UnknownLeaderEpoch = 75, "UNKNOWN_LEADER_EPOCH", Retry;
+    /// The broker has no partition assignor with this name.
+    UnsupportedAssignor = 112, "UNSUPPORTED_ASSIGNOR", Invalid;
 }
 
 impl fmt::Display for ErrorCode {

@@ -29,6 +29,9 @@ impl FeatureLevel {
     /// Batches may be compressed with gzip or snappy.
     pub const CODECS: Self = Self(6);
 
+    /// Consumer groups of Kafka clients, and all of Kafka's topic configs.
+    pub const KAFKA: Self = Self(7);
+
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {
@@ -57,7 +60,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 6] = [
+pub const FEATURES: [Feature; 7] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -87,6 +90,11 @@ pub const FEATURES: [Feature; 6] = [
         level: FeatureLevel::CODECS,
         name: "codecs",
         allows: "batches compressed with gzip or snappy",
+    },
+    Feature {
+        level: FeatureLevel::KAFKA,
+        name: "kafka",
+        allows: "consumer groups of Kafka clients, all Kafka topic configs, and explicit replica assignments",
     },
 ];
 

@@ -17,6 +17,7 @@ use tidelog_proto::v1::fetch_request::Request as ClientRequest;
 use tidelog_proto::v1::fetch_until::Until;
 use tidelog_proto::v1::{FetchOpen, FetchRequest, FetchResponse};
 use tidelog_types::Offset;
+use tidelog_types::batch::SharedBatch;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -109,9 +110,10 @@ impl Fetch {
                 _ => 0,
             };
             if let Some(fetched) = self.reader.read(bytes_min, bytes_max).await? {
-                self.credit -= fetched.batches.iter().map(|batch| batch.len() as i64).sum::<i64>();
+                self.credit -= fetched.bytes() as i64;
                 self.memory = Some(fetched.memory);
-                return Ok(self.response(fetched.batches));
+                let batches = fetched.batches.into_iter().map(SharedBatch::into_bytes);
+                return Ok(self.response(batches.collect()));
             }
             if is_due {
                 return Ok(self.response(Vec::new()));

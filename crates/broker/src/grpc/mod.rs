@@ -16,7 +16,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures_util::stream::{StreamExt, unfold};
-use tidelog_core::{Core, Listener, ListenerName, limits};
+use tidelog_core::{Core, Endpoint, Listener, limits};
 use tidelog_proto::framing::{FETCH, Incoming, PRODUCE};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
 use tidelog_proto::v1::group_service_server::GroupServiceServer;
@@ -38,8 +38,8 @@ use self::health::GrpcHealth;
 use self::lifecycle::Lifecycle;
 use self::produce::ProduceStream;
 use self::services::Services;
-use crate::listener::accept;
 use crate::listener::connection::Connection;
+use crate::listener::{Accepted, accept};
 
 macro_rules! limited {
     ($server:expr) => {
@@ -53,8 +53,9 @@ macro_rules! limited {
 pub(crate) fn serve_clients(
     core: &Arc<Core>,
     listener: Box<dyn Listener>,
+    permits: Arc<Semaphore>,
 ) -> impl Future<Output = ()> + use<> {
-    let services = Services { core: Arc::clone(core), listener: ListenerName::Client };
+    let services = Services { core: Arc::clone(core), listener: Endpoint::Client };
     let inner = forwardable(&services)
         .add_service(limited!(MetadataServiceServer::new(services.clone())))
         .add_service(limited!(TopicAdminServiceServer::new(services.clone())))
@@ -64,8 +65,7 @@ pub(crate) fn serve_clients(
         .add_service(reflection().build_v1alpha().expect(DESCRIPTORS_ARE_VALID));
     let inner = Lifecycle { core: Arc::clone(core), inner: inner.prepare() };
     let service = Admission { core: Arc::clone(core), inner }.boxed_clone();
-    let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    serve(services, builder(), service, listener, limits::connections_max(core.config(), files_max))
+    serve(services, builder(), service, listener, permits)
 }
 
 /// Serves the internal listener until the broker stops.
@@ -73,13 +73,19 @@ pub(crate) fn serve_peers(
     core: &Arc<Core>,
     listener: Box<dyn Listener>,
 ) -> impl Future<Output = ()> + use<> {
-    let services = Services { core: Arc::clone(core), listener: ListenerName::Internal };
+    let services = Services { core: Arc::clone(core), listener: Endpoint::Internal };
     let service = core.add_peer_services(forwardable(&services)).prepare().boxed_clone();
     let server = builder()
         .max_concurrent_streams(limits::INTERNAL_STREAMS_PER_CONNECTION_MAX)
         .initial_stream_window_size(limits::INTERNAL_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::INTERNAL_CONNECTION_WINDOW_BYTES);
-    serve(services, server, service, listener, limits::INTERNAL_CONNECTIONS_MAX)
+    serve(
+        services,
+        server,
+        service,
+        listener,
+        Arc::new(Semaphore::new(limits::INTERNAL_CONNECTIONS_MAX)),
+    )
 }
 
 /// The services that both listeners have, because brokers forward their calls.
@@ -130,12 +136,11 @@ async fn serve(
     server: Server,
     service: BoxCloneService<Request<Body>, Response<Body>, Infallible>,
     listener: Box<dyn Listener>,
-    connections_max: usize,
+    permits: Arc<Semaphore>,
 ) {
-    let permits = &Arc::new(Semaphore::new(connections_max));
-    let core = &core;
+    let (core, permits) = (&core, &permits);
     let connections = unfold(listener, |mut listener| async move {
-        let (io, permit) = accept(name, &mut *listener, permits).await;
+        let Accepted { io, permit, .. } = accept(name, &mut *listener, permits).await;
         let connection = Connection::new(io, permit, Box::pin(core.closed()));
         Some((Ok::<_, Infallible>(connection), listener))
     });

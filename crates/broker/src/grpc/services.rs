@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
-use tidelog_core::{Core, Error, ListenerName, Session, invalid, limits};
+use tidelog_core::{Core, Endpoint, Error, Session, invalid, limits};
 use tidelog_proto::v1;
 use tidelog_proto::v1::admin_service_server::AdminService;
 use tidelog_proto::v1::group_service_server::GroupService;
@@ -26,7 +26,7 @@ type Responses<T> = BoxStream<'static, Result<T, Status>>;
 #[derive(Clone, Debug)]
 pub(super) struct Services {
     pub(super) core: Arc<Core>,
-    pub(super) listener: ListenerName,
+    pub(super) listener: Endpoint,
 }
 
 impl Services {

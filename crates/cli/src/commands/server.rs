@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tidelog_broker::config::{ConfigError, LogFormat};
-use tidelog_broker::{Broker, Config, Environment, LogFilter, StartError, logging};
+use tidelog_broker::{Broker, Environment, LogFilter, Settings, StartError, logging};
 use tracing::{error, warn};
 
 use crate::commands::version::COMMIT;
@@ -108,7 +108,7 @@ impl ServerArgs {
     }
 
     /// Loads the configuration. Flags override the environment, which overrides the file.
-    fn load(&self) -> Result<Config, Failure> {
+    fn load(&self) -> Result<Settings, Failure> {
         let mut config = load(self.config.as_deref())
             .map_err(|error| self.with_hint(Failure::usage(chain(&error))))?;
         match self.log_format {
@@ -131,15 +131,15 @@ impl ServerArgs {
 }
 
 /// Loads the configuration from `file` and this process's environment.
-pub(crate) fn load(file: Option<&Path>) -> Result<Config, ConfigError> {
+pub(crate) fn load(file: Option<&Path>) -> Result<Settings, ConfigError> {
     // Skip variables that are not UTF-8: Tidelog's keys and values are ASCII.
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    Config::load(file, variables)
+    Settings::load(file, variables)
 }
 
 async fn serve(
-    config: Config,
+    config: Settings,
     filter: Arc<dyn LogFilter>,
     stop_timeout: Duration,
 ) -> Result<ExitCode, Failure> {
@@ -149,7 +149,7 @@ async fn serve(
     environment.log_filter = Some(filter);
     environment.software = tidelog_broker::software(COMMIT);
     // A broker without a configured ID blocks here until the cluster assigns one.
-    let started = interrupt.race(Broker::start(config, environment)).await;
+    let started = interrupt.race(Broker::builder(config, environment).start()).await;
     let Some(started) = started else { return Ok(ExitCode::SUCCESS) };
     let broker = started.map_err(|error| start_failure(&error))?;
     if let Some(ended) = interrupt.race(broker.wait()).await {
@@ -190,7 +190,7 @@ mod tests {
         args: ServerArgs,
     }
 
-    fn load(words: &[&str]) -> Result<Config, String> {
+    fn load(words: &[&str]) -> Result<Settings, String> {
         let line = Line::parse_from(["server"].iter().chain(words));
         line.args.load().map_err(|failure| failure.to_string())
     }

@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_raft::{Leadership, Partition, Progress, Read, ReadError, ReadPause, Role, Watermarks};
-use tidelog_types::batch::Info;
+use tidelog_raft::{Leadership, Partition, Progress, ReadError, ReadPause, Role, Watermarks};
+use tidelog_types::batch::SharedBatch;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::lookup::serving_in_epoch;
 use super::position::{fresh_view, read_error, resolve, serving};
 use super::{Class, PartitionRef, Session, invalid};
 use crate::auth::{Operation, Resource};
@@ -36,12 +36,12 @@ pub struct Start {
 
 /// Reads the committed batches of one partition from its leader, in order.
 ///
-/// Opening a reader confirms the leadership with a quorum. Reads after that are local.
+/// [`Session::reader`] confirms the leadership with a quorum. Reads after that are local.
 #[derive(Debug)]
 pub struct Reader {
     session: Session,
     cluster: Arc<Cluster>,
-    pub(super) replica: Arc<Replica>,
+    replica: Arc<Replica>,
     partition: Partition,
     leadership: watch::Receiver<Leadership>,
     changes: watch::Receiver<Watermarks>,
@@ -50,7 +50,9 @@ pub struct Reader {
     next: Offset,
     until: Option<Offset>,
     /// Delays reads from disk, so that they yield to foreground writes.
-    pub(super) pause: ReadPause,
+    pause: ReadPause,
+    /// Whether the reader serves one request, and so keeps its pause with the replica.
+    is_short_lived: bool,
     /// When the throttle that held back the last read ends.
     held_until: Option<Instant>,
     _permit: Option<GaugeGuard>,
@@ -61,9 +63,17 @@ pub struct Reader {
 #[non_exhaustive]
 pub struct Fetched {
     /// Whole batches. The first may start before the offset that was asked for.
-    pub batches: Vec<Bytes>,
+    pub batches: Vec<SharedBatch>,
     /// Their share of the fetch memory budget. Drop it once they are sent.
     pub memory: Reservation,
+}
+
+impl Fetched {
+    /// The size of the batches in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.batches.iter().map(SharedBatch::size).sum()
+    }
 }
 
 impl Session {
@@ -83,6 +93,37 @@ impl Session {
             let _permit = Some(self.admit(Class::Reader)?);
             let group = cluster.find_fresh(at.topic, at.partition, at.topic_id).await?;
             Ok(Reader { _permit, ..Reader::open(self, cluster, group, start).await? })
+        }
+        .boxed()
+    }
+
+    /// Opens a reader for one poll of a consumer that keeps its own position. A quorum is asked only
+    /// before an offset is reported as out of range, so polling leaves idle partitions quiesced.
+    ///
+    /// # Errors
+    /// As for [`Session::reader`], and if this broker does not lead in exactly `leader_epoch`.
+    #[inline(never)]
+    pub fn polling_reader<'a>(
+        &'a self,
+        at: PartitionRef<'a>,
+        offset: i64,
+        leader_epoch: Option<i32>,
+    ) -> BoxFuture<'a, Result<Reader, Error>> {
+        async move {
+            self.authorize(Operation::Read, Resource::Topic(at.topic))?;
+            let cluster = self.core.cluster()?;
+            let group = cluster.find(at.topic, at.partition, at.topic_id)?;
+            let (replica, partition) = serving_in_epoch(&cluster, group, leader_epoch)?;
+            let negative =
+                || Error::new(ErrorCode::OffsetOutOfRange, format!("offset {offset} is negative"));
+            let next = Offset::from_wire(offset).ok_or_else(negative)?;
+            let mut view = partition.watermarks();
+            if !(view.progress.log_start..=view.progress.high_watermark).contains(&next) {
+                // Boxing keeps this rare future from enlarging that of every poll.
+                view = Box::pin(fresh_view(self, &cluster, &partition)).await?;
+                Box::pin(resolve(&partition, view, &Spec::Offset(offset))).await?;
+            }
+            Ok(Reader::at(self, cluster, replica, partition, view, next).short_lived())
         }
         .boxed()
     }
@@ -111,7 +152,18 @@ impl Reader {
         if let (Spec::Offset(_), Some(epoch @ 0..)) = (position, start.previous_epoch) {
             check_history(&partition, next, epoch).await?;
         }
-        Ok(Self {
+        Ok(Self::at(session, cluster, replica, partition, view, next))
+    }
+
+    fn at(
+        session: &Session,
+        cluster: Arc<Cluster>,
+        replica: Arc<Replica>,
+        partition: Partition,
+        view: Watermarks,
+        next: Offset,
+    ) -> Self {
+        Self {
             session: session.clone(),
             cluster,
             replica,
@@ -122,9 +174,22 @@ impl Reader {
             next,
             until: None,
             pause: ReadPause::default(),
+            is_short_lived: false,
             held_until: None,
             _permit: None,
-        })
+        }
+    }
+
+    /// Makes the reader continue the throttle of earlier requests, and pass it on to later ones.
+    pub(super) fn short_lived(self) -> Self {
+        let pause = *self.replica.read_pause.borrow();
+        Self { pause, is_short_lived: true, ..self }
+    }
+
+    /// Whether records were left unread by the last read.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.next < self.view.readable
     }
 
     /// Makes the reader stop at `end`, exclusive.
@@ -167,6 +232,25 @@ impl Reader {
         bytes_min: usize,
         bytes_max: usize,
     ) -> Result<Option<Fetched>, Error> {
+        self.read_between(bytes_min, bytes_max, usize::MAX).await
+    }
+
+    /// Like [`Reader::read`] without a minimum, but never exceeds `bytes_max` or the fetch memory
+    /// budget. It is for a response that already has a batch, and so makes progress anyway.
+    ///
+    /// # Errors
+    /// As for [`Reader::read`].
+    pub async fn read_within(&mut self, bytes_max: usize) -> Result<Option<Fetched>, Error> {
+        let bytes_max = if self.session.core.fetched.is_exhausted() { 0 } else { bytes_max };
+        self.read_between(0, bytes_max, bytes_max).await
+    }
+
+    async fn read_between(
+        &mut self,
+        bytes_min: usize,
+        bytes_wanted: usize,
+        bytes_max: usize,
+    ) -> Result<Option<Fetched>, Error> {
         self.session.authorize(Operation::Read, Resource::Topic(self.replica.topic.as_str()))?;
         let leadership = *self.leadership.borrow_and_update();
         if leadership.role != Role::Leader || !leadership.ready || self.session.core.is_stopping() {
@@ -178,20 +262,19 @@ impl Reader {
             return Err(read_error(&ReadError::OutOfRange { offset, log_start, high_watermark }));
         }
         self.held_until = self.throttled_until();
-        if bytes_max == 0 || self.next >= self.view.readable || self.held_until.is_some() {
+        if bytes_wanted == 0 || self.next >= self.view.readable || self.held_until.is_some() {
             return Ok(None);
         }
-        let (read, mut memory) = self.read_batches(bytes_max).await?;
-        memory.resize(read.bytes());
+        let (mut fetched, next) = self.read_batches(bytes_wanted).await?;
+        let bytes = fetched.bytes();
+        fetched.memory.resize(bytes);
         // Waiting cannot enlarge a read that stopped at its size limit or at the end of its range.
-        let is_full =
-            read.next < self.view.readable || self.until.is_some_and(|end| read.next >= end);
-        if read.bytes() < bytes_min && !is_full {
+        let is_full = next < self.view.readable || self.until.is_some_and(|end| next >= end);
+        if (bytes < bytes_min && !is_full) || bytes > bytes_max {
             return Ok(None);
         }
-        let records = read.next.0.saturating_sub(offset.0);
-        self.advance(read.next, read.batches.len(), records, read.bytes());
-        Ok(Some(Fetched { batches: read.batches, memory }))
+        self.advance(next, fetched.batches.len(), next.0.saturating_sub(offset.0), bytes);
+        Ok(Some(fetched))
     }
 
     /// Waits until another [`Reader::read`] may have a different result, at most until `deadline`.
@@ -226,21 +309,30 @@ impl Reader {
         self.partition.read_due(self.pause, self.next)
     }
 
-    /// Reads from the log within the fetch memory budget, without advancing.
+    /// Reads from the log within the fetch memory budget, without advancing. Also returns the
+    /// offset after the read.
     pub(super) async fn read_batches(
         &mut self,
         bytes_max: usize,
-    ) -> Result<(Read, Reservation), Error> {
+    ) -> Result<(Fetched, Offset), Error> {
         let core = &self.session.core;
         let memory = core.fetched.reserve_up_to(bytes_max, READ_BYTES_MIN);
         let began = Instant::now();
-        let read = self.partition.read_throttled(&mut self.pause, self.next, memory.bytes()).await;
+        let read = self.partition.read_shared(&mut self.pause, self.next, memory.bytes()).await;
         core.counters.fetch_read_times.record(began.elapsed());
-        let mut read = read.map_err(|err| read_error(&err))?;
-        if let Some(until) = self.until {
-            truncate_read(&mut read, until);
+        if self.is_short_lived {
+            self.replica.read_pause.send_replace(self.pause);
         }
-        Ok((read, memory))
+        let mut batches = read.map_err(|err| read_error(&err))?;
+        let mut without_batches = self.next;
+        if let Some(until) = self.until
+            && batches.last().is_some_and(|last| last.base_offset() >= until)
+        {
+            batches.retain(|batch| batch.base_offset() < until);
+            without_batches = until;
+        }
+        let next = batches.last().map_or(without_batches, SharedBatch::next_offset);
+        Ok((Fetched { batches, memory }, next))
     }
 
     /// Moves to `next`, and counts what was delivered in the metrics.
@@ -269,16 +361,5 @@ async fn check_history(partition: &Partition, next: Offset, epoch: i32) -> Resul
             Err(Error::new(ErrorCode::OffsetOutOfRange, message))
         }
         _ => Ok(()),
-    }
-}
-
-/// Drops the batches that begin at `until` or later.
-fn truncate_read(read: &mut Read, until: Offset) {
-    let below = |batch: &Bytes| Info::read(batch).is_ok_and(|info| info.base_offset < until);
-    let keep = read.batches.iter().take_while(|batch| below(batch)).count();
-    if keep < read.batches.len() {
-        read.batches.truncate(keep);
-        let last = read.batches.last().and_then(|batch| Info::read(batch).ok());
-        read.next = last.map_or(until, |info| info.next_offset());
     }
 }

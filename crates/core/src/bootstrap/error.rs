@@ -8,7 +8,7 @@ use tidelog_log::disk::LockError;
 use super::formation::FormationError;
 use super::identity::IdentityError;
 use crate::config::{ConfigError, HostPort};
-use crate::network::ListenerName;
+use crate::network::{Endpoint, ListenerName};
 
 /// Why a broker failed to start. Each message is one line that says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +39,16 @@ pub enum StartError {
     Bind {
         /// The listener.
         name: ListenerName,
+        /// Its address.
+        address: HostPort,
+        /// The operating system's error.
+        source: io::Error,
+    },
+    /// A listener that is off by default cannot bind its address.
+    #[error("listener.{endpoint}.bind = {address} cannot be used: {source}")]
+    BindOptional {
+        /// The listener.
+        endpoint: Endpoint,
         /// Its address.
         address: HostPort,
         /// The operating system's error.

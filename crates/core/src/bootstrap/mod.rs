@@ -24,7 +24,7 @@ use self::handshake::Handshake;
 use self::identity::{Identity, IdentityError};
 use crate::Core;
 use crate::auth::Authorizer;
-use crate::config::Config;
+use crate::config::{Config, Settings};
 use crate::environment::{Environment, create_dir_all};
 
 /// An open data directory. It stays locked until this is dropped.
@@ -48,7 +48,7 @@ impl DataDir {
     #[inline(never)]
     pub fn core(
         &self,
-        mut config: Config,
+        mut config: Settings,
         env: Environment,
         authorizer: Arc<dyn Authorizer>,
     ) -> BoxFuture<'_, Result<Arc<Core>, StartError>> {

@@ -17,7 +17,7 @@ use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
 use crate::environment::Environment;
-use crate::network::ListenerName;
+use crate::network::Endpoint;
 
 /// The delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -32,7 +32,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The addresses and software version that a broker registers.
 #[derive(Clone, Debug)]
 pub(crate) struct Advertised {
-    pub(crate) listeners: Vec<(ListenerName, HostPort)>,
+    pub(crate) listeners: Vec<(Endpoint, HostPort)>,
     pub(crate) software: Software,
 }
 
@@ -45,7 +45,7 @@ impl Advertised {
     }
 
     fn addresses(&self) -> Vec<Address> {
-        let address = |(name, at): &(ListenerName, HostPort)| Address {
+        let address = |(name, at): &(Endpoint, HostPort)| Address {
             listener: name.as_str().to_owned(),
             host: at.host.clone(),
             port: at.port,

@@ -28,7 +28,7 @@ use crate::config::{Config, HostPort};
 use crate::controller::{drainer, voters};
 use crate::coordinator;
 use crate::core::{Core, Phase};
-use crate::network::ListenerName;
+use crate::network::Endpoint;
 use crate::peer::connections::Peers;
 use crate::replicas::{leaders, reassignment, reconcile, repair};
 
@@ -41,20 +41,20 @@ impl Core {
     #[inline(never)]
     pub fn run(
         self: Arc<Self>,
-        advertised: Vec<(ListenerName, HostPort)>,
+        advertised: Vec<(Endpoint, HostPort)>,
     ) -> BoxFuture<'static, Result<(), RunError>> {
         Box::pin(run(self, advertised))
     }
 }
 
-async fn run(core: Arc<Core>, advertised: Vec<(ListenerName, HostPort)>) -> Result<(), RunError> {
+async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(), RunError> {
     let handshake = Arc::clone(&core.handshake);
     let waiting = |reason: &str| {
         core.phase.send_replace(Phase::Waiting(reason.into()));
     };
     let Bootstrapped { identity, initialize } =
         bootstrap(&core.config, &core.env, core.identity.clone(), &handshake, waiting).await?;
-    let internal = advertised.iter().find(|(name, _)| *name == ListenerName::Internal);
+    let internal = advertised.iter().find(|(name, _)| *name == Endpoint::Internal);
     let internal = internal.map(|(_, address)| address.to_string());
     let node = NodeConfig { address: internal, ..node_config(&core.config, &identity) };
     let cluster = open_cluster(&core, &identity, node, initialize).await?;

@@ -26,7 +26,7 @@ use crate::bootstrap::identity::Identity;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::view::View;
 use crate::controller::down_brokers::DownBrokers;
-use crate::network::ListenerName;
+use crate::network::Endpoint;
 use crate::peer::connections::Peers;
 use crate::replicas::hosted::{Hosted, Replica, ReplicaState};
 
@@ -120,10 +120,15 @@ impl Cluster {
             return Some("the metadata Raft group has no leader".to_owned());
         }
         // Until the broker has caught up, the leader that it remembers may be long gone.
-        if !self.has_caught_up.load(Ordering::Acquire) {
+        if !self.has_caught_up() {
             return Some("the broker has not caught up with the metadata yet".to_owned());
         }
         None
+    }
+
+    /// Whether this broker has applied all metadata changes committed before it started.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.has_caught_up.load(Ordering::Acquire)
     }
 
     /// The leader of the metadata Raft group.
@@ -147,13 +152,13 @@ impl Cluster {
     }
 
     /// The advertised address of a broker's listener.
-    pub(crate) fn address(&self, broker: BrokerId, listener: ListenerName) -> Option<String> {
+    pub(crate) fn address(&self, broker: BrokerId, listener: Endpoint) -> Option<String> {
         let machine = self.machine.borrow();
         let found = machine.broker(broker).and_then(|broker| broker.address(listener.as_str()));
         let found = found
             .map(|at| crate::config::HostPort { host: at.host.clone(), port: at.port }.to_string());
         let initial = || self.initial.get(&broker).cloned();
-        found.or_else(|| (listener == ListenerName::Internal).then(initial).flatten())
+        found.or_else(|| (listener == Endpoint::Internal).then(initial).flatten())
     }
 
     /// The internal addresses of all nodes.
@@ -164,7 +169,7 @@ impl Cluster {
         let unknown = self.initial.keys().filter(|id| machine.broker(**id).is_none()).map(first);
         let all = registered.chain(unknown);
         let address = |node: NodeId| {
-            self.address(node.broker, ListenerName::Internal).map(|address| (node, address))
+            self.address(node.broker, Endpoint::Internal).map(|address| (node, address))
         };
         all.filter_map(address).collect()
     }
@@ -232,7 +237,7 @@ impl Cluster {
     }
 
     /// Sets the address in `hint` to that of the leader's `listener`.
-    pub(crate) fn locate(&self, hint: LeaderHint, listener: ListenerName) -> LeaderHint {
+    pub(crate) fn locate(&self, hint: LeaderHint, listener: Endpoint) -> LeaderHint {
         LeaderHint { address: self.address(hint.broker(), listener).unwrap_or_default(), ..hint }
     }
 

@@ -1,9 +1,9 @@
 //! Checks that config values are consistent with each other.
 
-use super::{Config, ConfigError};
+use super::{Config, ConfigError, Settings};
 use crate::limits;
 
-pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
+pub(super) fn check(config: &Settings) -> Result<(), ConfigError> {
     let problem = members(config)
         .or_else(|| listeners(config))
         .or_else(|| limits_of(config))
@@ -67,10 +67,21 @@ fn initial_brokers(config: &Config) -> Option<String> {
     None
 }
 
-fn listeners(config: &Config) -> Option<String> {
+fn listeners(config: &Settings) -> Option<String> {
     let listener = &config.listener;
-    let all =
-        [("client", &listener.client), ("internal", &listener.internal), ("http", &listener.http)];
+    let mut all = vec![
+        ("client", &listener.client),
+        ("internal", &listener.internal),
+        ("http", &listener.http),
+    ];
+    let kafka = config.kafka.listener();
+    if kafka.is_none() && config.kafka.advertised.is_some() {
+        return Some(
+            "listener.kafka.bind is missing: it is required with listener.kafka.advertised"
+                .to_owned(),
+        );
+    }
+    all.extend(kafka.iter().map(|kafka| ("kafka", kafka)));
     for (n, (name, one)) in all.iter().enumerate() {
         let same = |other: &&(&str, &super::ListenerConfig)| other.1.bind == one.bind;
         if let Some((other, _)) = all[..n].iter().find(same).filter(|_| one.bind.port != 0) {

@@ -1,6 +1,6 @@
 //! The table of config keys, with the type, bounds and description of each.
 
-use super::Config;
+use super::Settings;
 use super::values::{Value, within};
 
 /// A config key.
@@ -18,9 +18,9 @@ pub(super) struct Key {
     /// The description, including the effects of a bad value.
     pub(super) text: &'static str,
     /// Parses and stores a value. Returns `false` if it is malformed or out of bounds.
-    pub(super) put: fn(&mut Config, &str) -> bool,
+    pub(super) put: fn(&mut Settings, &str) -> bool,
     /// Formats the current value.
-    pub(super) show: fn(&Config) -> String,
+    pub(super) show: fn(&Settings) -> String,
 }
 
 impl Key {
@@ -110,6 +110,10 @@ keys! {
     "The address that serves `/metrics`, `/healthz` and `/readyz`. Anyone who can reach it can read the metrics."
     "listener.http.advertised": Option<HostPort> = listener.http.advertised;
     "The HTTP address that is advertised to monitoring tools. Defaults to `bind`."
+    "listener.kafka.bind": Option<HostPort> = kafka.bind;
+    "The address on which the broker serves [Kafka clients](kafka.md). Without it, the Kafka listener is off. Set it on all brokers or on none."
+    "listener.kafka.advertised": Option<HostPort> = kafka.advertised;
+    "The address that Kafka clients are told to connect to. Defaults to `bind`. If it is wrong, clients can bootstrap but cannot produce or consume."
     "limits.in_flight_bytes": ByteSize = limits.in_flight_bytes in "1MiB" to "64GiB";
     "The memory for produced batches that are waiting for an ack, across all partitions. When it is full, producers are told to back off. A higher value uses more memory."
     "limits.in_flight_bytes_per_partition": ByteSize = limits.in_flight_bytes_per_partition in "1MiB" to "64GiB";
@@ -121,9 +125,9 @@ keys! {
     "limits.fetch_bytes": ByteSize = limits.fetch_bytes in "1MiB" to "64GiB";
     "The memory for batches that were read for consumers but not sent yet. When it runs low, fetch responses get smaller. A higher value uses more memory."
     "limits.receive_bytes": ByteSize = limits.receive_bytes in "1MiB" to "64GiB";
-    "The memory for partially received requests and for large responses that clients have not read yet. When it is full, calls fail with `RESOURCE_EXHAUSTED`. A low value rejects large batches that arrive concurrently. A higher value uses more memory."
+    "The memory for partially received requests and for large responses that clients have not read yet. When it is full, gRPC calls fail with `RESOURCE_EXHAUSTED` and Kafka requests wait. A low value rejects large batches that arrive concurrently. A higher value uses more memory."
     "limits.connections": u32 = limits.connections in "16" to "100000";
-    "The maximum number of client connections. Further connections wait to be accepted and may time out. A higher value uses more memory and file descriptors."
+    "The maximum number of client connections, gRPC and Kafka together. Further connections wait to be accepted and may time out. A higher value uses more memory and file descriptors."
     "limits.calls": u32 = limits.calls in "16" to "1000000";
     "The maximum number of concurrent client calls, including streams. Further calls fail with `RESOURCE_EXHAUSTED`. A higher value uses more memory."
     "limits.fetch_streams": u32 = limits.fetch_streams in "1" to "100000";
@@ -172,6 +176,14 @@ keys! {
     "How long a broker may be down before its replicas are rebuilt on other brokers. `0ms` disables rebuilding. If this is too short, a slow restart moves all of the broker's replicas."
     "groups.coordinators": u32 = groups.coordinators in "1" to "1000";
     "The number of group coordinators: the Raft groups that consumer groups are spread across. It is fixed when the first consumer group is created. With too few, busy groups share a leader. With too many, idle coordinators cost CPU."
+    "kafka.auto_create_topics": bool = kafka.auto_create_topics;
+    "Whether a Kafka client creates a topic by asking for its metadata, as with Kafka's `auto.create.topics.enable`. If it is on, a misspelt name creates a topic."
+    "kafka.default_partitions": u32 = kafka.default_partitions in "1" to "10000";
+    "The number of partitions of a topic that a Kafka client creates without giving one, as with Kafka's `num.partitions`."
+    "kafka.group_initial_rebalance_delay": Span = kafka.group_initial_rebalance_delay in "0ms" to "5m";
+    "How long the first rebalance of an empty classic group waits for more members. A short delay causes more rebalances when many members start together, and a long one delays the first record."
+    "kafka.group_session_timeout": Span = kafka.group_session_timeout in "3s" to "30m";
+    "How long a member with `group.protocol=consumer` may go without a heartbeat. If this is too short, a pause removes the member. If it is too long, the partitions of a crashed member go unread."
     "log.level": LogLevel = log.level;
     "The log level. It can be changed while the broker runs. `debug` logs a line per request."
     "log.format": LogFormat = log.format;

@@ -1,8 +1,8 @@
-//! Reads the file and the environment into a [`Config`].
+//! Reads the file and the environment into a [`Settings`].
 
 use std::path::Path;
 
-use super::Config;
+use super::Settings;
 use super::keys::{self, KEYS, Key};
 use super::text::read_text;
 use super::variables::is_service_link;
@@ -20,8 +20,8 @@ pub struct ConfigError {
 pub(super) fn load(
     path: Option<&Path>,
     environment: impl Iterator<Item = (String, String)>,
-) -> Result<Config, ConfigError> {
-    let mut loading = Loading { config: Config::default(), given: Vec::new() };
+) -> Result<Settings, ConfigError> {
+    let mut loading = Loading { config: Settings::default(), given: Vec::new() };
     let mut place = "environment".to_owned();
     if let Some(path) = path {
         place = path.display().to_string();
@@ -50,7 +50,7 @@ pub(super) fn load(
 }
 
 struct Loading {
-    config: Config,
+    config: Settings,
     given: Vec<&'static str>,
 }
 
@@ -140,6 +140,7 @@ fn as_text(value: &toml::Value) -> Option<String> {
     match value {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),
+        toml::Value::Boolean(flag) => Some(flag.to_string()),
         toml::Value::Array(list) => {
             let list: Option<Vec<_>> = list.iter().map(toml::Value::as_str).collect();
             list.map(|list| list.join(","))
@@ -174,12 +175,12 @@ mod tests {
     const MINIMAL: &str = "broker_id = 1\ndata_dir = \"d\"\n\
                            initial_brokers = [\"1@127.0.0.1:7171\"]\n";
 
-    fn read(text: &str, variables: &[(&str, &str)]) -> Result<Config, String> {
+    fn read(text: &str, variables: &[(&str, &str)]) -> Result<Settings, String> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.toml");
         std::fs::write(&path, text).unwrap();
         let variables = variables.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
-        Config::load(Some(&path), variables)
+        Settings::load(Some(&path), variables)
             .map_err(|err| err.to_string().replace(&path.display().to_string(), "node.toml"))
     }
 
@@ -206,7 +207,7 @@ mod tests {
             .map(|key| (key.variable(), (key.show)(&reference)))
             .filter(|(_, value)| !value.is_empty())
             .collect();
-        assert_eq!(Config::load(None, shown.into_iter()), Ok(reference));
+        assert_eq!(Settings::load(None, shown.into_iter()), Ok(reference));
     }
 
     #[test]
@@ -230,6 +231,30 @@ mod tests {
         assert_eq!(read(&config.print(), &[]), Ok(config));
         let error = read(MINIMAL, &[("TIDELOG_DATA_DIR", "$HOME/data")]).unwrap_err();
         assert!(error.contains("$VARIABLE are not expanded"), "{error}");
+    }
+
+    #[test]
+    fn kafka_listener_is_off_unless_it_is_named() {
+        assert_eq!(read(MINIMAL, &[]).unwrap().kafka.listener(), None);
+        let kafka =
+            "[listener.kafka]\nbind = \"127.0.0.1:9092\"\n[kafka]\nauto_create_topics = false\n";
+        let settings = read(&format!("{MINIMAL}{kafka}"), &[]).unwrap();
+        assert_eq!(settings.kafka.listener().unwrap().bind.port, 9092);
+        assert!(!settings.kafka.auto_create_topics);
+        assert_eq!(read(&settings.print(), &[]), Ok(settings));
+    }
+
+    #[test]
+    fn kafka_listener_is_checked_like_the_others() {
+        for (key, value, problem) in [
+            ("BIND", "127.0.0.1:7071", "listener.client.bind and listener.kafka.bind are both"),
+            ("BIND", "0.0.0.0:9092", "listener.kafka.advertised is missing"),
+            ("ADVERTISED", "broker:9092", "listener.kafka.bind is missing"),
+        ] {
+            let error =
+                read(MINIMAL, &[(&format!("TIDELOG_LISTENER_KAFKA_{key}"), value)]).unwrap_err();
+            assert!(error.contains(problem), "{error}");
+        }
     }
 
     #[test]
@@ -285,7 +310,7 @@ mod tests {
         assert!(error.starts_with("node.toml: line 1: ") && !error.contains('\n'), "{error}");
         let error = read("broker_id = 1\nrack =\u{a0}\"a\"", &[]).unwrap_err();
         assert!(error.contains("line 2: ") && error.ends_with("no-break space"), "{error}");
-        let missing = Config::load(Some(Path::new("/nowhere/x.toml")), std::iter::empty());
+        let missing = Settings::load(Some(Path::new("/nowhere/x.toml")), std::iter::empty());
         let error = missing.unwrap_err().to_string();
         assert!(error.starts_with("/nowhere/x.toml: cannot be read: "), "{error}");
     }

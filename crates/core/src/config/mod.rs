@@ -9,6 +9,7 @@ mod check;
 mod keys;
 mod load;
 mod reference;
+mod settings;
 mod text;
 mod units;
 mod values;
@@ -24,12 +25,14 @@ use crate::network::ListenerName;
 
 pub use load::ConfigError;
 pub use reference::reference;
+pub use settings::{KafkaConfig, Settings};
 pub use text::{TextReader, expand_home, read_text, read_text_from};
 pub use units::{DURATION_UNITS, SIZE_UNITS, UnitError, parse_duration, parse_size};
 pub use values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span};
 pub use variables::{UnknownVariable, unknown_variables};
 
-/// A broker's configuration. `docs/config.md` describes each key in detail.
+/// A broker's configuration. `docs/config.md` describes each key in detail. [`Settings`] adds the
+/// Kafka listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Config {
     /// The broker's id, unique in the cluster. If a joining broker has none, the cluster assigns
@@ -249,6 +252,7 @@ impl Default for Config {
 
 impl Config {
     /// Reads `path` and the `TIDELOG_*` variables in `environment`, and validates the result.
+    /// The Kafka keys are validated and then dropped: use [`Settings::load`] to keep them.
     ///
     /// # Errors
     /// When the file cannot be read, or a key or value is invalid.
@@ -256,7 +260,7 @@ impl Config {
         path: Option<&Path>,
         environment: impl Iterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        load::load(path, environment)
+        Settings::load(path, environment).map(|settings| settings.config)
     }
 
     /// Checks that the values are consistent with each other. [`Config::load`] already does this.
@@ -264,7 +268,7 @@ impl Config {
     /// # Errors
     /// The first inconsistency found.
     pub fn check(&self) -> Result<(), ConfigError> {
-        check::check(self)
+        Settings::from(self.clone()).check()
     }
 
     /// The broker's id, or the invalid id 0 until the cluster has assigned one.

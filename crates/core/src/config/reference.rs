@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::Config;
+use super::Settings;
 use super::keys::KEYS;
 
 const HEAD: &str = "# Broker configuration
@@ -24,7 +24,7 @@ effective configuration. This page is generated from the code.
 /// Generates `docs/config.md`, the reference of all keys.
 #[must_use]
 pub fn reference() -> String {
-    let defaults = Config::default();
+    let defaults = Settings::default();
     let mut page = HEAD.to_owned();
     for key in KEYS {
         let shown = (key.show)(&defaults);
@@ -63,7 +63,7 @@ mod tests {
     fn every_field_is_a_key_and_every_key_a_field() {
         // Set every optional value, so that serialization skips no field.
         let mut config =
-            Config { broker_id: Some(1), rack: Some("r".to_owned()), ..Config::default() };
+            Settings { broker_id: Some(1), rack: Some("r".to_owned()), ..Settings::default() };
         config.initial_brokers = vec!["1@h:1".parse().unwrap()];
         config.seeds = vec!["h:1".parse().unwrap()];
         let dial = Some(HostPort { host: "h".to_owned(), port: 1 });
@@ -90,9 +90,9 @@ mod tests {
     #[test]
     fn defaults_are_within_their_own_bounds() {
         for key in KEYS {
-            let shown = (key.show)(&Config::default());
+            let shown = (key.show)(&Settings::default());
             let given = key.required || shown.is_empty();
-            assert!(given || (key.put)(&mut Config::default(), &shown), "{} = {shown}", key.name);
+            assert!(given || (key.put)(&mut Settings::default(), &shown), "{} = {shown}", key.name);
         }
     }
 }

@@ -137,6 +137,18 @@ impl Value for u32 {
     }
 }
 
+impl Value for bool {
+    const TYPE: &'static str = "`true` or `false`";
+
+    fn read(text: &str) -> Option<Self> {
+        text.to_ascii_lowercase().parse().ok()
+    }
+
+    fn show(&self) -> String {
+        self.to_string()
+    }
+}
+
 impl Value for PathBuf {
     const TYPE: &'static str = "path";
     const HINT: Option<&'static str> =

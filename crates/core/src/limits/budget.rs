@@ -1,7 +1,7 @@
 //! Memory budgets, which bound the bytes that in-flight requests and responses hold.
 //!
-//! No call waits for a budget. When one is exhausted, producers are told to retry and consumers get
-//! smaller responses.
+//! When a budget is exhausted, gRPC producers are told to retry and consumers get smaller responses.
+//! Kafka's protocol has no such error, so its front end stops reading the connection and tries again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,6 +23,11 @@ impl Budget {
     /// The bytes that are currently reserved.
     pub fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
+    }
+
+    /// Whether nothing is left.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.used() >= self.max
     }
 
     fn take(&self, bytes: usize) -> bool {

@@ -4,6 +4,7 @@
 //! Some limits are configurable. A request that exceeds a limit gets a typed error, and costs the
 //! broker no more than the limit allows.
 
+mod backoff;
 pub(crate) mod budget;
 mod deprecated;
 mod memory;
@@ -11,6 +12,7 @@ mod reference;
 
 use std::time::Duration;
 
+pub use backoff::Backoff;
 pub use deprecated::*;
 pub use memory::{
     MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
@@ -238,6 +240,18 @@ pub const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The retry delay that the broker suggests when it is overloaded or unavailable.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The largest Kafka request in bytes, as in Kafka, unless `limits.receive_bytes` is lower.
+pub const KAFKA_REQUEST_BYTES_MAX: usize = 100 << 20;
+
+/// The most produce requests that a Kafka connection may have without a response.
+pub const KAFKA_PIPELINE_MAX: usize = 128;
+
+/// The size at which a Kafka fetch response is full, in bytes.
+pub const KAFKA_FETCH_BYTES_MAX: usize = 16 << 20;
+
+/// How long a Kafka connection may be idle, as in Kafka.
+pub const KAFKA_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests {

@@ -28,6 +28,8 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.one(&m::FETCH_STREAMS, c.fetch_streams.value());
     page.one(&m::FETCHED_BYTES, core.fetched.used());
 
+    core.kafka_counters().show(page);
+
     let software = &core.env.software;
     page.many(&m::BUILD_INFO, [([software.version(), software.commit()], 1)]);
     page.one(&m::READY, u8::from(core.not_ready().is_none()));

@@ -62,6 +62,11 @@ families! {
         FETCH_STREAMS: Gauge "tidelog_fetch_streams" [], "Open fetch streams.";
         FETCHED_BYTES: Gauge "tidelog_fetched_bytes" [], "Bytes read for consumers but not sent yet. Limited by limits.fetch_bytes.";
     }
+    "Kafka listener" {
+        KAFKA_CONNECTIONS: Gauge "tidelog_kafka_connections" [], "Open connections of Kafka clients.";
+        KAFKA_REQUESTS: Counter "tidelog_kafka_requests_total" ["api"], "Kafka requests, by API. Their records and errors count in the produce and fetch metrics.";
+        KAFKA_REJECTED: Counter "tidelog_kafka_rejected_requests_total" [], "Kafka requests that were malformed, truncated, too large or unsupported. Each closed its connection.";
+    }
     "Consumer groups" {
         CONSUMER_GROUPS: Gauge "tidelog_consumer_groups" [], "Consumer groups that this broker coordinates, including those beyond the limit for per-group metrics.";
         GROUP_MEMBERS: Gauge "tidelog_group_members" ["group"], "Members of the group.";

@@ -11,6 +11,7 @@ mod broker;
 mod catalogue;
 pub(crate) mod counters;
 mod groups;
+pub(crate) mod kafka;
 mod page;
 mod partitions;
 mod process;

@@ -14,7 +14,7 @@ use tonic::{Code, Request, Status};
 use super::connections::Peers;
 use crate::cluster::Cluster;
 use crate::limits::MESSAGE_BYTES_MAX;
-use crate::network::ListenerName;
+use crate::network::Endpoint;
 
 /// A request that one broker can send to another.
 pub(crate) trait Rpc: Message {
@@ -94,7 +94,7 @@ impl Cluster {
         timeout: Duration,
     ) -> Result<R::Response, ForwardError> {
         let unknown = || ForwardError::NotSent(format!("broker {to} has no known address"));
-        let address = self.address(to, ListenerName::Internal).ok_or_else(unknown)?;
+        let address = self.address(to, Endpoint::Internal).ok_or_else(unknown)?;
         self.peers.call(&address, request, timeout).await
     }
 }

@@ -8,7 +8,7 @@ use tidelog_types::ErrorCode;
 use tracing::info;
 
 use crate::auth::{Operation, Resource};
-use crate::{Error, Session, invalid, limits};
+use crate::{Error, Session, Settings, invalid, limits};
 
 impl Session {
     pub(crate) async fn handle_describe_configuration(
@@ -16,7 +16,9 @@ impl Session {
         _: DescribeConfigurationRequest,
     ) -> Result<DescribeConfigurationResponse, Error> {
         self.authorize(Operation::Describe, Resource::Cluster)?;
-        let (broker_id, toml) = (self.core.config.broker().0, self.core.config.print());
+        let settings =
+            Settings { config: self.core.config.clone(), kafka: self.core.kafka.clone() };
+        let (broker_id, toml) = (settings.broker().0, settings.print());
         Ok(DescribeConfigurationResponse { broker_id, toml })
     }
 

@@ -23,7 +23,7 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::coordinator::{LocalCoordinator, coordinators, new_partitions};
 use crate::limits;
-use crate::network::ListenerName;
+use crate::network::Endpoint;
 
 /// How long another broker may take to list the groups that it coordinates.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -150,7 +150,7 @@ impl Call for DescribeGroupRequest {
         // The call may have been forwarded, so name the client listener instead of the one that
         // received it.
         let coordinator = led.cluster.leader_hint(led.coordinator.id());
-        let coordinator = coordinator.map(|hint| led.cluster.locate(hint, ListenerName::Client));
+        let coordinator = coordinator.map(|hint| led.cluster.locate(hint, Endpoint::Client));
         Ok(DescribeGroupResponse {
             group_id: group.to_string(),
             state: state(&known).into(),

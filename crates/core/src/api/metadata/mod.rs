@@ -1,6 +1,7 @@
 //! Describes the cluster and its topics from the metadata view.
 
 mod describe;
+pub(crate) mod layout;
 
 use std::collections::HashSet;
 

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use tidelog_proto::v1::{Appended, Error, InitProducerRequest, InitProducerResponse};
 use tidelog_raft::{PendingAppend, ProposeError};
-use tidelog_types::batch::{Batch, Info};
-use tidelog_types::{ErrorCode, ProducerEpoch, RaftGroupId, Term, failpoint};
+use tidelog_types::batch::{Batch, Info, TimestampType};
+use tidelog_types::{ErrorCode, Offset, ProducerEpoch, RaftGroupId, Term, Timestamp, failpoint};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::admission::Reserved;
@@ -49,6 +50,16 @@ impl Session {
     pub fn appender(&self) -> Appender {
         Appender { session: self.clone(), validations: Validations::default() }
     }
+
+    /// The log start offset of the local replica of a partition that the caller may write to.
+    #[must_use]
+    pub fn log_start(&self, at: PartitionRef<'_>) -> Option<Offset> {
+        self.authorize(Operation::Write, Resource::Topic(at.topic)).ok()?;
+        let cluster = self.core.running()?;
+        let replica =
+            cluster.hosted.find(cluster.find(at.topic, at.partition, at.topic_id).ok()?)?;
+        Some(replica.partition()?.watermarks().progress.log_start)
+    }
 }
 
 impl Appender {
@@ -65,19 +76,27 @@ impl Appender {
         batch: Bytes,
         timeout_ms: u32,
     ) -> impl Future<Output = Result<Appended, Error>> + Send + use<> {
-        let (session, admitted) = (self.session.clone(), self.admit(at, batch, timeout_ms));
-        async move {
-            let appended = match admitted {
-                Ok(admitted) => match admitted.queued().await {
-                    Ok(queued) => queued.outcome(&session).await,
-                    Err(error) => Err(error),
-                },
-                Err(rejected) => Err(rejected.into_error(&session).await),
-            };
-            appended.map_err(|error| {
-                session.core.counters.produce_errors.count(error.code);
-                session.locate(error)
-            })
+        let admitted = self.admit(at, batch, timeout_ms);
+        acknowledge(self.session.clone(), admitted).map_ok(|ack| ack.appended)
+    }
+
+    /// Like [`Appender::append`], but waits while a limit rejects the batch, at most until
+    /// `deadline`. Once the batch is queued or has failed, returns a future for its acknowledgement.
+    pub async fn append_when_ready(
+        &mut self,
+        at: PartitionRef<'_>,
+        batch: Bytes,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Ack, Error>> {
+        let mut backoff = limits::Backoff::default();
+        loop {
+            std::future::poll_fn(|cx| self.poll_ready(cx)).await;
+            let left = deadline.saturating_duration_since(Instant::now()).min(limits::TIMEOUT_MAX);
+            let admitted = self.admit(at, batch.clone(), (left.as_millis() as u32).max(1));
+            let is_limited = matches!(&admitted, Err(Rejected::Because(error)) if error.error_code() == Ok(ErrorCode::ResourceExhausted));
+            if !is_limited || !backoff.wait(deadline).await {
+                return acknowledge(self.session.clone(), admitted).boxed();
+            }
         }
     }
 
@@ -100,6 +119,31 @@ impl Appender {
     }
 }
 
+/// Waits for the result of a batch, and counts its error.
+async fn acknowledge(session: Session, admitted: Result<Admitted, Rejected>) -> Result<Ack, Error> {
+    let acked = match admitted {
+        Ok(admitted) => match admitted.queued().await {
+            Ok(queued) => queued.outcome(&session).await,
+            Err(error) => Err(error),
+        },
+        Err(rejected) => Err(rejected.into_error(&session).await),
+    };
+    acked.map_err(|error| {
+        session.core.counters.produce_errors.count(error.code);
+        session.locate(error)
+    })
+}
+
+/// The acknowledgement of a batch.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Ack {
+    /// Where and when the batch was appended.
+    pub appended: Appended,
+    /// The timestamp that the broker gave the records, if the topic uses `LogAppendTime`.
+    pub log_append_time: Option<Timestamp>,
+}
+
 /// A batch that is queued at its partition and waits to be committed.
 struct QueuedBatch {
     cluster: Arc<Cluster>,
@@ -108,6 +152,7 @@ struct QueuedBatch {
     term: Term,
     pending: PendingAppend,
     info: Info,
+    timestamp_type: TimestampType,
     queued_at: Instant,
     deadline: Instant,
     /// When the ack may be sent, if the partition is over its rate limit.
@@ -168,7 +213,7 @@ pub(super) async fn append(
 ) -> Result<Appended, Error> {
     let reserved = Reserved::new(session, Arc::clone(cluster), group, batch, deadline)?;
     let batch = reserved.validate(session).await?;
-    QueuedBatch::enqueue(session, reserved, batch)?.outcome(session).await
+    Ok(QueuedBatch::enqueue(session, reserved, batch)?.outcome(session).await?.appended)
 }
 
 /// Counts a batch against its partition's rate limit, and returns when its ack may be sent. The
@@ -190,6 +235,7 @@ impl QueuedBatch {
     fn enqueue(session: &Session, reserved: Reserved, batch: Batch) -> Result<Self, Error> {
         let Reserved { cluster, replica, term, memory, deadline, .. } = reserved;
         let partition = replica.partition().ok_or_else(|| cluster.not_leader(replica.group))?;
+        let timestamp_type = batch.view().timestamp_type();
         let (info, batch) = (batch.info(), batch.into_bytes());
         let ack_at = apply_rate_limit(&replica, batch.len());
         let ack_at = ack_at.inspect_err(|_| session.core.counters.produce_throttled.add(1))?;
@@ -197,12 +243,32 @@ impl QueuedBatch {
         let pending =
             pending.map_err(|err| propose_error(session, &cluster, replica.group, &err))?;
         let queued_at = Instant::now();
-        Ok(Self { cluster, replica, term, pending, info, queued_at, deadline, ack_at })
+        Ok(Self {
+            cluster,
+            replica,
+            term,
+            pending,
+            info,
+            timestamp_type,
+            queued_at,
+            deadline,
+            ack_at,
+        })
     }
 
     /// Waits until the batch is committed, fails or reaches its deadline.
-    async fn outcome(self, session: &Session) -> Result<Appended, Error> {
-        let Self { cluster, replica, term, pending, info, queued_at, deadline, ack_at } = self;
+    async fn outcome(self, session: &Session) -> Result<Ack, Error> {
+        let Self {
+            cluster,
+            replica,
+            term,
+            pending,
+            info,
+            timestamp_type,
+            queued_at,
+            deadline,
+            ack_at,
+        } = self;
         let outcome = timeout_at(deadline, pending).await;
         session.core.counters.produce_times.record(queued_at.elapsed());
         let timed_out = |_| {
@@ -240,13 +306,17 @@ impl QueuedBatch {
             sleep_until(ack_at.min(queued_at + deadline.duration_since(queued_at) / 2)).await;
         }
         failpoint!("answer", "produce", Before);
-        Ok(Appended {
+        // The original of a duplicate was stamped earlier, just before it was appended.
+        let stamped = if appended.duplicate { appended.append_time } else { info.max_timestamp };
+        let log_append_time = (timestamp_type == TimestampType::LogAppend).then_some(stamped);
+        let appended = Appended {
             base_offset: appended.base_offset.to_wire(),
             append_time_ms: appended.append_time.0,
             log_start: log_start.unwrap_or_default().to_wire(),
             duplicate: appended.duplicate,
             leader_epoch: term.unwrap_or_default().to_leader_epoch(),
-        })
+        };
+        Ok(Ack { appended, log_append_time })
     }
 }
 

@@ -8,6 +8,7 @@ use prost::Message;
 use tidelog_proto::v1::{
     Error, FetchRecordsRequest, FetchRecordsResponse, FetchedRecord, Record, RecordHeader,
 };
+use tidelog_types::batch::SharedBatch;
 use tidelog_types::{BrokerId, ErrorCode, Offset, RaftGroupId, batch};
 use tokio::time::{Instant, sleep};
 
@@ -120,15 +121,14 @@ async fn fetch_local(
     let position = request.start.and_then(|start| start.spec);
     let mut reader =
         Reader::open(session, Arc::clone(cluster), group, Start { position, ..Start::default() })
-            .await?;
-    reader.pause = *reader.replica.read_pause.borrow();
+            .await?
+            .short_lived();
     reader.wait_for_records(Instant::now() + bounds.wait).await;
     // Take the permit only after the wait, so that idle consumers do not block other calls.
     let permit = session.admit(Class::Records)?;
-    let (read, mut memory) = reader.read_batches(bounds.bytes).await?;
-    reader.replica.read_pause.send_replace(reader.pause);
-    let (start, next, batches, bytes_max) =
-        (reader.next_offset(), read.next, read.batches.len(), memory.bytes());
+    let (crate::Fetched { batches, mut memory }, next) = reader.read_batches(bounds.bytes).await?;
+    let read: Vec<_> = batches.into_iter().map(SharedBatch::into_bytes).collect();
+    let (start, batches, bytes_max) = (reader.next_offset(), read.len(), memory.bytes());
     let decompress_permit = Arc::clone(&session.core.decompression_slots).acquire_owned().await;
     // Decode on a blocking thread: decompressing a large batch on an async worker could delay Raft
     // heartbeats for too long.
@@ -136,7 +136,7 @@ async fn fetch_local(
     let decoded = move || {
         // The work continues if the call is cancelled, so the work holds the permit.
         let _decompress_permit = decompress_permit;
-        decode(&read.batches, start, records_max, bytes_max)
+        decode(&read, start, records_max, bytes_max)
     };
     let decoded = session.core.env.blocking(decoded).await.map_err(task_failed)?;
     let Decoded { records, bytes, next: unsent } = decoded.map_err(invalid_batch)?;

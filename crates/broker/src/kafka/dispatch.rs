@@ -1,0 +1,82 @@
+//! Picks the handler of each request that runs alone.
+
+use futures_util::future::{BoxFuture, FutureExt};
+use tidelog_kafka::{Request, encode_response};
+
+use super::connection::Response;
+use super::receive::Closed;
+use super::{Context, admin, fetch, groups, metadata, offsets, produce, security, versions};
+
+/// Returns the future that serves `request`. Nothing happens until it is polled.
+pub(super) fn handle(
+    cx: Context,
+    correlation_id: i32,
+    request: Request,
+) -> BoxFuture<'static, Result<Response, Closed>> {
+    // Each handler gets its own box, or every request would allocate for the largest of them.
+    macro_rules! handlers {
+        ($($api:ident => $handler:path,)*) => {
+            match request {
+                Request::Produce(_) => unreachable!("the connection admits produce requests itself"),
+                Request::Fetch(request) => async move {
+                    let (response, memory) = fetch::fetch(&cx, request).await;
+                    Ok(Response { frame: encode_response(correlation_id, cx.version, &response), memory })
+                }.boxed(),
+                Request::Metadata(request) => async move {
+                    // Before version 13, the response has no error code. The client tries another broker.
+                    let response = metadata::metadata(&cx, request).await;
+                    let response = response.map_err(|error| Closed::Failed(error.message))?;
+                    Ok(encode_response(correlation_id, cx.version, &response).into())
+                }.boxed(),
+                Request::DescribeCluster(request) => async move {
+                    let response = metadata::describe_cluster(&cx, &request);
+                    let response = response.map_err(|error| Closed::Failed(error.message))?;
+                    Ok(encode_response(correlation_id, cx.version, &response).into())
+                }.boxed(),
+                $(Request::$api(request) => async move {
+                    let response = $handler(&cx, request).await;
+                    Ok(encode_response(correlation_id, cx.version, &response).into())
+                }.boxed(),)*
+            }
+        };
+    }
+    handlers! {
+        ApiVersions => versions::api_versions,
+        ListOffsets => offsets::list_offsets,
+        OffsetForLeaderEpoch => offsets::offset_for_leader_epoch,
+        InitProducerId => produce::init_producer_id,
+
+        FindCoordinator => groups::find_coordinator,
+        JoinGroup => groups::join_group,
+        SyncGroup => groups::sync_group,
+        Heartbeat => groups::heartbeat,
+        LeaveGroup => groups::leave_group,
+        OffsetCommit => groups::offset_commit,
+        OffsetFetch => groups::offset_fetch,
+        OffsetDelete => groups::offset_delete,
+        ListGroups => groups::list_groups,
+        DescribeGroups => groups::describe_groups,
+        DeleteGroups => groups::delete_groups,
+        ConsumerGroupHeartbeat => groups::consumer_group_heartbeat,
+        ConsumerGroupDescribe => groups::consumer_group_describe,
+
+        CreateTopics => admin::create_topics,
+        DeleteTopics => admin::delete_topics,
+        CreatePartitions => admin::create_partitions,
+        DeleteRecords => admin::delete_records,
+        DescribeConfigs => admin::describe_configs,
+        AlterConfigs => admin::alter_configs,
+        IncrementalAlterConfigs => admin::incremental_alter_configs,
+        DescribeLogDirs => admin::describe_log_dirs,
+        DescribeQuorum => admin::describe_quorum,
+        ElectLeaders => admin::elect_leaders,
+        AlterPartitionReassignments => admin::alter_partition_reassignments,
+        ListPartitionReassignments => admin::list_partition_reassignments,
+
+        SaslHandshake => security::sasl_handshake,
+        SaslAuthenticate => security::sasl_authenticate,
+        DescribeAcls => security::describe_acls,
+        CreateAcls => security::create_acls,
+        DeleteAcls => security::delete_acls,
+    }
+}

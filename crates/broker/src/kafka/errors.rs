@@ -1,0 +1,59 @@
+//! Maps the core's errors to the codes that Kafka clients expect.
+//!
+//! Codes below 1000 are Kafka's own. But a client handles only the codes that Kafka sends for that
+//! API: the Java consumer, for example, throws on any other in a fetch response.
+
+use tidelog_core::Error;
+use tidelog_kafka::code;
+use tidelog_types::ErrorCode;
+
+/// The Kafka code of an error, for the APIs that accept any code.
+pub(super) fn code(error: &Error) -> i16 {
+    match error.error_code() {
+        // An unknown outcome must not look like a definite failure.
+        Ok(ErrorCode::UnknownServerError) if error.maybe_written => code::REQUEST_TIMED_OUT,
+        Ok(ErrorCode::ResourceExhausted | ErrorCode::ClusterNotFormed) => code::REQUEST_TIMED_OUT,
+        Ok(ErrorCode::StorageFull | ErrorCode::ReplicaQuarantined) => code::KAFKA_STORAGE_ERROR,
+        Ok(ErrorCode::Unsupported) => code::UNSUPPORTED_VERSION,
+        _ if (1..1000).contains(&error.code) => error.code as i16,
+        _ => code::UNKNOWN_SERVER_ERROR,
+    }
+}
+
+/// The Kafka code of an error that a partition's leader reports.
+pub(super) fn partition_code(error: &Error) -> i16 {
+    match error.error_code() {
+        Ok(
+            ErrorCode::LeaderNotAvailable
+            | ErrorCode::BrokerNotAvailable
+            | ErrorCode::ClusterNotFormed,
+        ) => code::NOT_LEADER_OR_FOLLOWER,
+        _ => code(error),
+    }
+}
+
+/// The Kafka code of a failed read or offset lookup. Every transient error makes the client refresh
+/// its metadata and retry.
+pub(super) fn read_code(error: &Error) -> i16 {
+    match partition_code(error) {
+        code::REQUEST_TIMED_OUT | code::OFFSET_NOT_AVAILABLE => code::NOT_LEADER_OR_FOLLOWER,
+        // The broker repairs a corrupt replica, so the client should not give up.
+        code::CORRUPT_MESSAGE => code::KAFKA_STORAGE_ERROR,
+        code::INVALID_TOPIC_EXCEPTION => code::UNKNOWN_TOPIC_OR_PARTITION,
+        code => code,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_error_looks_like_success_or_has_a_code_that_kafka_lacks() {
+        for error in ErrorCode::ALL.iter().map(|code| Error::new(*code, "")) {
+            for mapped in [code(&error), partition_code(&error), read_code(&error)] {
+                assert!(mapped != code::NONE && mapped < 1000, "{}: {mapped}", error.name);
+            }
+        }
+    }
+}

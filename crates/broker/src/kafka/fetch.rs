@@ -1,0 +1,209 @@
+//! `Fetch`: a long poll over many partitions.
+//!
+//! There are no fetch sessions (KIP-227), so every request names all its partitions. The request opens
+//! a reader on each, and reads again whenever one of them changes. Without transactions, the last
+//! stable offset is the high watermark and both isolation levels read the same.
+
+use std::time::Duration;
+
+use futures_util::future::{FutureExt, select_all};
+use tidelog_core::{BrokerAddress, Error, Reader, Reservation, limits};
+use tidelog_kafka::messages::fetch::{
+    FetchTopic, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+};
+use tidelog_kafka::messages::{FetchRequest, FetchResponse};
+use tidelog_kafka::{Records, code};
+use tidelog_types::batch::SharedBatch;
+use tokio::time::Instant;
+
+use super::redirect::Redirects;
+use super::topic::{Topic, leader_epoch};
+use super::{Context, errors};
+
+/// One partition of a request.
+struct Slot {
+    index: i32,
+    reader: Result<Reader, Error>,
+    batches: Vec<SharedBatch>,
+    /// What is left of `partition_max_bytes`.
+    bytes_left: usize,
+}
+
+/// The state of a long poll.
+struct Poll {
+    /// The partitions, in request order.
+    slots: Vec<Slot>,
+    memory: Vec<Reservation>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+/// Also returns the reservations of the response's batches.
+pub(super) async fn fetch(
+    cx: &Context,
+    request: FetchRequest,
+) -> (FetchResponse, Vec<Reservation>) {
+    if request.session_id != 0 && request.session_epoch > 0 {
+        let error_code = code::FETCH_SESSION_ID_NOT_FOUND;
+        return (FetchResponse { error_code, ..Default::default() }, Vec::new());
+    }
+    let wait = Duration::from_millis(size(request.max_wait_ms) as u64);
+    let deadline = Instant::now() + wait.min(limits::FETCH_WAIT_MAX);
+    let slots = open(cx, &request.topics).await;
+    let bytes_max = size(request.max_bytes).min(limits::KAFKA_FETCH_BYTES_MAX);
+    let mut poll = Poll { slots, memory: Vec::new(), bytes: 0, bytes_max };
+    loop {
+        poll.read().await;
+        if poll.is_complete(size(request.min_bytes)) || Instant::now() >= deadline {
+            return (respond(cx, request.topics, poll.slots), poll.memory);
+        }
+        poll.wait(deadline).await;
+    }
+}
+
+/// A size or duration from a request, where a negative one counts as 0.
+fn size(value: i32) -> usize {
+    usize::try_from(value).unwrap_or(0)
+}
+
+async fn open(cx: &Context, topics: &[FetchTopic]) -> Vec<Slot> {
+    let mut slots = Vec::with_capacity(topics.iter().map(|topic| topic.partitions.len()).sum());
+    for requested in topics {
+        let topic = Topic::resolve(&cx.session, cx.version, &requested.topic, requested.topic_id);
+        for partition in &requested.partitions {
+            let epoch = leader_epoch(partition.current_leader_epoch);
+            let reader = match topic.partition(partition.partition) {
+                Ok(at) => cx.session.polling_reader(at, partition.fetch_offset, epoch).await,
+                Err(error) => Err(error),
+            };
+            let bytes_left = size(partition.partition_max_bytes);
+            slots.push(Slot {
+                index: partition.partition,
+                reader,
+                batches: Vec::new(),
+                bytes_left,
+            });
+        }
+    }
+    slots
+}
+
+impl Poll {
+    /// Reads what the partitions have, in request order. Only the first batch of the response may
+    /// exceed a size limit, so that the consumer always makes progress (KIP-74).
+    async fn read(&mut self) {
+        for slot in &mut self.slots {
+            while let Ok(reader) = &mut slot.reader {
+                let response_left = self.bytes_max.saturating_sub(self.bytes);
+                let bytes_max = slot.bytes_left.min(response_left);
+                let read = match self.bytes {
+                    0 => reader.read(0, bytes_max.max(1)).await,
+                    _ => reader.read_within(bytes_max).await,
+                };
+                let fetched = match read {
+                    Ok(Some(fetched)) if !fetched.batches.is_empty() => fetched,
+                    Ok(_) => break,
+                    Err(error) => {
+                        // If the partition has batches, send those. The next request gets the error.
+                        if slot.batches.is_empty() {
+                            slot.reader = Err(error);
+                        } else {
+                            self.bytes_max = 0;
+                        }
+                        break;
+                    }
+                };
+                let (bytes, largest) =
+                    (fetched.bytes(), fetched.batches.iter().map(SharedBatch::size).max());
+                self.bytes += bytes;
+                slot.bytes_left = slot.bytes_left.saturating_sub(bytes);
+                slot.batches.extend(fetched.batches);
+                self.memory.push(fetched.memory);
+                // A batch that does not fit would be read from disk in vain.
+                if Some(self.bytes_max.saturating_sub(self.bytes)) < largest && reader.is_behind() {
+                    self.bytes_max = 0;
+                }
+                if Some(slot.bytes_left) < largest {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Whether waiting is pointless. That includes a partition that is at its size limit, or a
+    /// `min_bytes` above that limit would delay every response.
+    fn is_complete(&self, bytes_min: usize) -> bool {
+        let is_full = |slot: &Slot| slot.reader.as_ref().is_ok_and(Reader::is_behind);
+        self.bytes >= bytes_min
+            || self.slots.is_empty()
+            || self.slots.iter().any(|slot| slot.reader.is_err())
+            || (self.bytes > 0 && (self.bytes >= self.bytes_max || self.slots.iter().any(is_full)))
+    }
+
+    /// Waits until a partition changes or `deadline` passes.
+    async fn wait(&mut self, deadline: Instant) {
+        let readers = self.slots.iter_mut().filter_map(|slot| slot.reader.as_mut().ok());
+        let (changed, at, _) = select_all(readers.map(|it| it.changed(deadline).boxed())).await;
+        // A poll waits only while every slot has a reader, so `at` is the position of the slot.
+        if let Err(error) = changed {
+            self.slots[at].reader = Err(error);
+        }
+    }
+}
+
+fn respond(cx: &Context, topics: Vec<FetchTopic>, slots: Vec<Slot>) -> FetchResponse {
+    let (mut slots, mut redirects) = (slots.into_iter(), Redirects::default());
+    let mut responses = Vec::with_capacity(topics.len());
+    for FetchTopic { topic, topic_id, partitions } in topics {
+        let slots = slots.by_ref().take(partitions.len());
+        let partitions = slots.map(|slot| partition_data(cx, slot, &mut redirects)).collect();
+        responses.push(FetchableTopicResponse { topic, topic_id, partitions });
+    }
+    let endpoint = |BrokerAddress { id, address, rack, .. }| NodeEndpoint {
+        node_id: id.0 as i32,
+        host: address.host,
+        port: address.port.into(),
+        rack,
+    };
+    let node_endpoints = redirects.brokers(&cx.session).map(endpoint).collect();
+    FetchResponse { responses, node_endpoints, ..Default::default() }
+}
+
+fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> PartitionData {
+    let reader = match slot.reader {
+        Ok(reader) => reader,
+        Err(error) => {
+            let error = cx.session.fetch_failed(error);
+            let (leader_id, leader_epoch) = redirects.leader(&error);
+            let error_code = match errors::read_code(&error) {
+                // Clients before version 6 do not know this code.
+                code::KAFKA_STORAGE_ERROR if cx.version < 6 => code::NOT_LEADER_OR_FOLLOWER,
+                code => code,
+            };
+            return PartitionData {
+                partition_index: slot.index,
+                error_code,
+                high_watermark: -1,
+                current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
+                ..Default::default()
+            };
+        }
+    };
+    let retained = reader.retained();
+    PartitionData {
+        partition_index: slot.index,
+        high_watermark: retained.end.to_wire(),
+        last_stable_offset: retained.end.to_wire(),
+        log_start_offset: retained.start.to_wire(),
+        records: records(slot.batches),
+        ..Default::default()
+    }
+}
+
+/// Leaves out the batches that compaction has emptied, because runs of them stall some clients. The
+/// last batch stays, since the client's next offset follows from it.
+fn records(mut batches: Vec<SharedBatch>) -> Records {
+    let last = batches.pop();
+    let kept = batches.into_iter().filter(SharedBatch::has_records).chain(last);
+    Records(kept.flat_map(SharedBatch::into_parts).collect())
+}

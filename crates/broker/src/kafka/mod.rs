@@ -1,0 +1,78 @@
+//! The Kafka front end. `docs/kafka.md` lists its APIs and its differences from Kafka.
+//!
+//! Each connection has one task. `connection` reads requests with `receive` and writes the responses
+//! in request order. `dispatch` picks the handler of a request, which converts it into calls of a
+//! [`Session`] and converts the results back. `errors` maps the core's errors to Kafka's codes.
+//!
+//! # Invariants
+//!
+//! - Responses leave in request order.
+//! - Produce requests overlap, but their batches enter the log in request order. Any other request
+//!   waits for the earlier responses and runs alone.
+//! - Produce, fetch and group requests are never forwarded. The client is sent to the right broker.
+//! - Without memory, a connection is not read. Kafka has no error that means "slow down".
+//! - A request that cannot be decoded closes its connection, as in Kafka.
+
+mod admin;
+mod connection;
+mod dispatch;
+mod errors;
+mod fetch;
+mod groups;
+mod metadata;
+mod offsets;
+mod produce;
+mod receive;
+mod redirect;
+mod security;
+mod topic;
+mod versions;
+
+use std::sync::Arc;
+
+use futures_util::stream::{StreamExt, unfold};
+use tidelog_core::{Core, Endpoint, Listener, Session};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tracing::error;
+
+use crate::listener::accept;
+
+/// What a handler knows about a request apart from its body.
+#[derive(Clone, Debug)]
+struct Context {
+    core: Arc<Core>,
+    session: Session,
+    /// The version of the API.
+    version: i16,
+    client_id: String,
+    /// The client's IP address after a slash, as Kafka's tools show it. Empty if it is unknown.
+    client_host: Arc<str>,
+}
+
+/// Serves the Kafka listener until the broker stops and its connections have ended.
+pub(crate) async fn serve(core: Arc<Core>, listener: Box<dyn Listener>, permits: Arc<Semaphore>) {
+    let permits = &permits;
+    let incoming = unfold(listener, |mut listener| async move {
+        Some((accept(Endpoint::Kafka, &mut *listener, permits).await, listener))
+    });
+    let mut incoming = incoming.take_until(core.stopped()).boxed();
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(ended) = connections.join_next() => {
+                if let Err(err) = ended {
+                    error!(%err, "the task of a Kafka connection panicked");
+                }
+            }
+            accepted = incoming.next() => {
+                let Some(accepted) = accepted else { break };
+                connections.spawn(connection::serve(Arc::clone(&core), accepted));
+            }
+        }
+    }
+    // Close the port first, so that clients try another broker.
+    drop(incoming);
+    while connections.join_next().await.is_some() {}
+}

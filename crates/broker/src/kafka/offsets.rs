@@ -1,0 +1,123 @@
+//! `ListOffsets` and `OffsetForLeaderEpoch`.
+
+use futures_util::stream::{self, StreamExt};
+use tidelog_core::{Found, Lookup};
+use tidelog_kafka::code;
+use tidelog_kafka::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use tidelog_kafka::messages::offset_for_leader_epoch::{
+    EpochEndOffset, OffsetForLeaderPartition, OffsetForLeaderTopicResult,
+};
+use tidelog_kafka::messages::{
+    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+};
+use tidelog_types::{Term, Timestamp};
+
+use super::topic::{leader_epoch, partition};
+use super::{Context, errors};
+
+/// The most lookups of one request that run at once. Each waits for a quorum.
+const CONCURRENCY_MAX: usize = 32;
+
+/// The timestamps that stand for a position instead of a time.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+
+pub(super) async fn list_offsets(cx: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    let mut lookups = Vec::new();
+    for topic in &request.topics {
+        lookups.extend(topic.partitions.iter().map(|it| list_offset(cx, &topic.name, it)));
+    }
+    let mut results = run(lookups).await;
+    let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
+        name: topic.name.clone(),
+        partitions: results.by_ref().take(topic.partitions.len()).collect(),
+    });
+    ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
+}
+
+async fn list_offset(
+    cx: &Context,
+    topic: &str,
+    requested: &ListOffsetsPartition,
+) -> ListOffsetsPartitionResponse {
+    let none = ListOffsetsPartitionResponse {
+        partition_index: requested.partition_index,
+        ..Default::default()
+    };
+    let lookup = match requested.timestamp {
+        LATEST => Lookup::Latest,
+        EARLIEST => Lookup::Earliest,
+        MAX_TIMESTAMP => Lookup::MaxTimestamp,
+        time @ 0.. => Lookup::Time(Timestamp(time)),
+        _ => return ListOffsetsPartitionResponse { error_code: code::UNSUPPORTED_VERSION, ..none },
+    };
+    match look_up(cx, topic, requested.partition_index, requested.current_leader_epoch, lookup)
+        .await
+    {
+        Ok(Some(found)) => ListOffsetsPartitionResponse {
+            timestamp: found.timestamp.map_or(-1, |time| time.0),
+            offset: found.offset.to_wire(),
+            leader_epoch: found.leader_epoch,
+            ..none
+        },
+        Ok(None) => none,
+        Err(error_code) => ListOffsetsPartitionResponse { error_code, ..none },
+    }
+}
+
+pub(super) async fn offset_for_leader_epoch(
+    cx: &Context,
+    request: OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
+    let mut lookups = Vec::new();
+    for topic in &request.topics {
+        lookups.extend(topic.partitions.iter().map(|it| epoch_end(cx, &topic.topic, it)));
+    }
+    let mut results = run(lookups).await;
+    let topics = request.topics.iter().map(|topic| OffsetForLeaderTopicResult {
+        topic: topic.topic.clone(),
+        partitions: results.by_ref().take(topic.partitions.len()).collect(),
+    });
+    OffsetForLeaderEpochResponse { topics: topics.collect(), ..Default::default() }
+}
+
+async fn epoch_end(
+    cx: &Context,
+    topic: &str,
+    requested: &OffsetForLeaderPartition,
+) -> EpochEndOffset {
+    let OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch } = *requested;
+    let none = EpochEndOffset { partition, ..Default::default() };
+    let Ok(epoch) = u64::try_from(leader_epoch) else { return none };
+    match look_up(cx, topic, partition, current_leader_epoch, Lookup::EpochEnd(Term(epoch))).await {
+        Ok(Some(found)) => {
+            EpochEndOffset { leader_epoch, end_offset: found.offset.to_wire(), ..none }
+        }
+        Ok(None) => none,
+        Err(error_code) => EpochEndOffset { error_code, ..none },
+    }
+}
+
+async fn look_up(
+    cx: &Context,
+    topic: &str,
+    index: i32,
+    current_epoch: i32,
+    lookup: Lookup,
+) -> Result<Option<Found>, i16> {
+    let found = match partition(topic, index, "") {
+        Ok(at) => cx.session.look_up(at, leader_epoch(current_epoch), lookup).await,
+        Err(error) => Err(error),
+    };
+    found.map_err(|error| errors::read_code(&error))
+}
+
+/// Runs lookups concurrently, and returns their results in order.
+async fn run<T>(lookups: Vec<impl Future<Output = T>>) -> std::vec::IntoIter<T> {
+    let results: Vec<T> = stream::iter(lookups).buffered(CONCURRENCY_MAX).collect().await;
+    results.into_iter()
+}

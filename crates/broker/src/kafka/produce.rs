@@ -1,0 +1,262 @@
+//! `Produce` and `InitProducerId`. Every write waits for a quorum, whether it asks for `acks=1` or
+//! `acks=all`.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt, ready};
+use tidelog_core::{Ack, Appender, BrokerAddress, Error, Session, limits};
+use tidelog_kafka::messages::produce::{
+    LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceData,
+    TopicProduceResponse,
+};
+use tidelog_kafka::messages::{
+    InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
+};
+use tidelog_kafka::{Uuid, code, encode_response};
+use tidelog_proto::v1::InitProducerRequest;
+use tidelog_types::ErrorCode;
+use tidelog_types::batch::Info;
+use tidelog_types::sync::MutexExt;
+use tokio::time::Instant;
+
+use super::connection::Response;
+use super::receive::Closed;
+use super::redirect::Redirects;
+use super::topic::Topic;
+use super::{Context, errors};
+
+/// The shortest timeout. Some clients send 0 with `acks=0` or `acks=1`, where Kafka ignores it.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// The most entries in [`Producer::retrying`].
+const RETRYING_MAX: usize = 1024;
+
+/// A topic's name or id, a partition and a producer id.
+type Stream = (String, Uuid, i32, i64);
+
+/// The write side of one connection.
+#[derive(Debug)]
+pub(super) struct Producer {
+    appender: Appender,
+    /// The streams whose first batch, with sequence 0, has failed and not succeeded since.
+    retrying: Arc<Mutex<BTreeSet<Stream>>>,
+}
+
+/// The batches of one topic in a request.
+struct QueuedTopic {
+    name: String,
+    id: Uuid,
+    topic: Topic,
+    batches: Vec<QueuedBatch>,
+}
+
+struct QueuedBatch {
+    index: i32,
+    /// The producer id and base sequence of an idempotent batch.
+    sequence: Option<(i64, i32)>,
+    ack: BoxFuture<'static, Result<Ack, Error>>,
+}
+
+impl Producer {
+    pub(super) fn new(session: &Session) -> Self {
+        Self { appender: session.appender(), retrying: Arc::default() }
+    }
+
+    /// Queues the batches of a request at their partitions, and returns a future for the response.
+    pub(super) async fn admit(
+        &mut self,
+        cx: &Context,
+        correlation_id: i32,
+        request: ProduceRequest,
+        frame_bytes: usize,
+    ) -> BoxFuture<'static, Result<Response, Closed>> {
+        let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);
+        let deadline = Instant::now() + timeout.clamp(TIMEOUT_MIN, limits::TIMEOUT_MAX);
+        if !(-1..=1).contains(&request.acks) {
+            let response = reject_all(request, code::INVALID_REQUIRED_ACKS);
+            return ready(Ok(encode_response(correlation_id, cx.version, &response).into()))
+                .boxed();
+        }
+        let mut topics = Vec::with_capacity(request.topic_data.len());
+        for data in request.topic_data {
+            topics.push(self.queue(cx, data, frame_bytes, deadline).await);
+        }
+        let (session, version, retrying) =
+            (cx.session.clone(), cx.version, Arc::clone(&self.retrying));
+        async move {
+            let response = respond(&session, &retrying, topics).await;
+            if request.acks != 0 {
+                return Ok(encode_response(correlation_id, version, &response).into());
+            }
+            // As in Kafka, closing the connection makes the client refresh its metadata.
+            let mut partitions =
+                response.responses.into_iter().flat_map(|it| it.partition_responses);
+            let failure = partitions.find_map(|partition| partition.error_message);
+            failure.map_or_else(|| Ok(Response::default()), |message| Err(Closed::Failed(message)))
+        }
+        .boxed()
+    }
+
+    async fn queue(
+        &mut self,
+        cx: &Context,
+        data: TopicProduceData,
+        frame_bytes: usize,
+        deadline: Instant,
+    ) -> QueuedTopic {
+        let topic = Topic::resolve(&cx.session, cx.version, &data.name, data.topic_id);
+        let mut batches = Vec::with_capacity(data.partition_data.len());
+        for partition in data.partition_data {
+            let batch = detach(partition.records.into_bytes(), frame_bytes);
+            let info = Info::read(&batch).ok().filter(Info::has_producer);
+            let sequence = info.map(|info| (info.producer_id.0, info.base_sequence));
+            let ack = match topic.partition(partition.index) {
+                Ok(at) => self.appender.append_when_ready(at, batch, deadline).await,
+                Err(error) => ready(Err(error)).boxed(),
+            };
+            batches.push(QueuedBatch { index: partition.index, sequence, ack });
+        }
+        QueuedTopic { name: data.name, id: data.topic_id, topic, batches }
+    }
+}
+
+/// Copies a batch unless it is nearly all of its frame. The log caches the batch, which would keep
+/// the whole frame in memory but count only the batch.
+fn detach(batch: Bytes, frame_bytes: usize) -> Bytes {
+    if batch.len() >= frame_bytes - frame_bytes / 8 {
+        batch
+    } else {
+        Bytes::copy_from_slice(&batch)
+    }
+}
+
+async fn respond(
+    session: &Session,
+    retrying: &Mutex<BTreeSet<Stream>>,
+    topics: Vec<QueuedTopic>,
+) -> ProduceResponse {
+    let (mut responses, mut redirects) = (Vec::with_capacity(topics.len()), Redirects::default());
+    for QueuedTopic { name, id, topic, batches } in topics {
+        let mut partition_responses = Vec::with_capacity(batches.len());
+        for QueuedBatch { index, sequence, ack } in batches {
+            let mut response = match ack.await {
+                Ok(ack) => acked(index, &ack),
+                Err(error) => failed(index, &error, &mut redirects),
+            };
+            if let Some((producer_id, sequence)) = sequence {
+                let stream = || (format!("{name:.255}"), id, index, producer_id);
+                track_retries(&mut retrying.locked(), stream, sequence, &mut response);
+            }
+            if response.error_code == code::UNKNOWN_PRODUCER_ID {
+                // Without a log start, the Java client repeats the batch instead of bumping its epoch.
+                let log_start = topic.partition(index).ok().and_then(|at| session.log_start(at));
+                response.log_start_offset = log_start.map_or(-1, |offset| offset.to_wire());
+            }
+            partition_responses.push(response);
+        }
+        responses.push(TopicProduceResponse { name, topic_id: id, partition_responses });
+    }
+    let endpoint = |BrokerAddress { id, address, rack, .. }| NodeEndpoint {
+        node_id: id.0 as i32,
+        host: address.host,
+        port: address.port.into(),
+        rack,
+    };
+    let node_endpoints = redirects.brokers(session).map(endpoint).collect();
+    ProduceResponse { responses, node_endpoints, ..Default::default() }
+}
+
+/// Reports a batch as out of order if the partition does not know its producer only because the
+/// producer's first batch failed. Clients then resend both, whereas an unknown producer can be fatal.
+fn track_retries(
+    retrying: &mut BTreeSet<Stream>,
+    stream: impl Fn() -> Stream,
+    sequence: i32,
+    response: &mut PartitionProduceResponse,
+) {
+    match response.error_code {
+        code::NONE if retrying.is_empty() => {}
+        code::NONE => _ = retrying.remove(&stream()),
+        code::UNKNOWN_PRODUCER_ID if retrying.contains(&stream()) => {
+            response.error_code = code::OUT_OF_ORDER_SEQUENCE_NUMBER
+        }
+        _ if sequence == 0 => {
+            retrying.insert(stream());
+            if retrying.len() > RETRYING_MAX {
+                retrying.pop_first();
+            }
+        }
+        _ => {}
+    }
+}
+
+fn acked(index: i32, ack: &Ack) -> PartitionProduceResponse {
+    PartitionProduceResponse {
+        index,
+        base_offset: ack.appended.base_offset,
+        // Clients replace their own timestamps with any value other than -1.
+        log_append_time_ms: ack.log_append_time.map_or(-1, |time| time.0),
+        log_start_offset: ack.appended.log_start,
+        ..Default::default()
+    }
+}
+
+fn failed(index: i32, error: &Error, redirects: &mut Redirects) -> PartitionProduceResponse {
+    let (leader_id, leader_epoch) = redirects.leader(error);
+    PartitionProduceResponse {
+        error_message: Some(error.message.clone()),
+        current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
+        ..rejected(index, errors::partition_code(error))
+    }
+}
+
+/// The offset is -1, because some clients take 0 for a success.
+fn rejected(index: i32, error_code: i16) -> PartitionProduceResponse {
+    PartitionProduceResponse { index, error_code, base_offset: -1, ..Default::default() }
+}
+
+fn reject_all(request: ProduceRequest, error_code: i16) -> ProduceResponse {
+    let reject = |data: TopicProduceData| TopicProduceResponse {
+        partition_responses: data
+            .partition_data
+            .iter()
+            .map(|it| rejected(it.index, error_code))
+            .collect(),
+        name: data.name,
+        topic_id: data.topic_id,
+    };
+    ProduceResponse {
+        responses: request.topic_data.into_iter().map(reject).collect(),
+        ..Default::default()
+    }
+}
+
+/// Allocates a producer id. As in Kafka, a producer without a transactional id always gets a new one.
+pub(super) async fn init_producer_id(
+    cx: &Context,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
+    let failed = |error_code| InitProducerIdResponse {
+        error_code,
+        producer_epoch: -1,
+        ..Default::default()
+    };
+    if request.transactional_id.is_some() {
+        return failed(code::UNSUPPORTED_VERSION);
+    }
+    match cx.session.init_producer(InitProducerRequest::default()).await.map(|it| it.identity) {
+        Ok(Some(identity)) => InitProducerIdResponse {
+            producer_id: identity.producer_id,
+            producer_epoch: identity.producer_epoch as i16,
+            ..Default::default()
+        },
+        Err(error) if error.error_code() == Ok(ErrorCode::ClusterAuthorizationFailed) => {
+            failed(code::CLUSTER_AUTHORIZATION_FAILED)
+        }
+        // Every client retries this code.
+        _ => failed(code::COORDINATOR_LOAD_IN_PROGRESS),
+    }
+}

@@ -1,0 +1,132 @@
+//! Reads request frames from a connection, within the broker's memory budget.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use tidelog_core::limits::{self, Backoff};
+use tidelog_core::{Core, Reservation};
+use tidelog_kafka::RequestError;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// The memory that one frame, or one request that runs alone, may use without a reservation. The
+/// broker's memory bound includes it for every connection.
+pub(super) const UNRESERVED_BYTES: usize = limits::CONNECTION_WINDOW_BYTES as usize / 4;
+
+/// Why the broker closes a connection.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Closed {
+    /// The connection broke.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The client sent something that the broker cannot serve.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    /// The protocol can report this error only by closing the connection.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// What is wrong with a client's request.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Rejection {
+    #[error("the request claims {size} bytes, but the limit is {max}{}", guess_protocol(*size))]
+    Size { size: u32, max: usize },
+    #[error("the connection ended after {received} bytes of a request")]
+    Truncated { received: usize },
+    #[error("the request did not arrive completely within {:?}", limits::MESSAGE_TIMEOUT)]
+    Slow,
+    #[error("no memory became free for a request that needs {0} bytes (limits.receive_bytes)")]
+    Memory(usize),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+/// Names the protocol that a client speaks if it connected to the wrong port.
+fn guess_protocol(size: u32) -> &'static str {
+    match &size.to_be_bytes() {
+        [0x16, 0x03, ..] => ": the client seems to use TLS, but this listener is plaintext",
+        b"PRI " => ": the client seems to use gRPC, but this is the Kafka listener",
+        b"GET " | b"POST" | b"HEAD" => {
+            ": the client seems to use HTTP, but this is the Kafka listener"
+        }
+        _ => "",
+    }
+}
+
+/// The incoming half of a connection.
+pub(super) struct Frames<R> {
+    core: Arc<Core>,
+    io: BufReader<R>,
+}
+
+impl<R: AsyncRead + Unpin> Frames<R> {
+    pub(super) fn new(core: Arc<Core>, io: R) -> Self {
+        Self { core, io: BufReader::new(io) }
+    }
+
+    /// Waits for the first byte of the next request. Returns `false` if the client has closed the
+    /// connection or left it idle for too long. Cancel safe.
+    pub(super) async fn has_next(&mut self) -> io::Result<bool> {
+        match timeout(limits::KAFKA_IDLE_TIMEOUT, self.io.fill_buf()).await {
+            Ok(buffered) => Ok(!buffered?.is_empty()),
+            Err(_) => Ok(false),
+        }
+    }
+
+    /// Reads a frame without its size prefix. Keep the reservation while the frame is in memory.
+    pub(super) async fn next(&mut self) -> Result<(Bytes, Reservation), Closed> {
+        let deadline = Instant::now() + limits::MESSAGE_TIMEOUT;
+        let mut prefix = BytesMut::new();
+        self.fill(&mut prefix, size_of::<u32>(), deadline).await?;
+        let size = u32::from_be_bytes(*prefix.first_chunk().expect("the prefix is complete"));
+        let budget = self.core.config().limits.receive_bytes.bytes();
+        let max = limits::KAFKA_REQUEST_BYTES_MAX.min(budget);
+        if size as usize > max {
+            return Err(Rejection::Size { size, max }.into());
+        }
+        // Reserve only once the client has sent much of the frame. Otherwise four bytes could hold
+        // the whole budget until the deadline.
+        let (size, mut frame) = (size as usize, BytesMut::new());
+        self.fill(&mut frame, size.min(UNRESERVED_BYTES), deadline).await?;
+        let memory = reserve(&self.core, size, UNRESERVED_BYTES).await?;
+        self.fill(&mut frame, size, Instant::now() + limits::MESSAGE_TIMEOUT).await?;
+        Ok((frame.freeze(), memory))
+    }
+
+    /// Reads until `buffer` has `len` bytes.
+    async fn fill(
+        &mut self,
+        buffer: &mut BytesMut,
+        len: usize,
+        deadline: Instant,
+    ) -> Result<(), Closed> {
+        buffer.reserve(len - buffer.len());
+        while buffer.len() < len {
+            let missing = len - buffer.len();
+            let read = timeout_at(deadline, self.io.read_buf(&mut buffer.limit(missing))).await;
+            if read.map_err(|_| Rejection::Slow)?? == 0 {
+                return Err(Rejection::Truncated { received: buffer.len() }.into());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reserves `bytes` of `limits.receive_bytes` if they are more than `unreserved`. Waits for them,
+/// which stops the connection from being read and so slows the client down.
+pub(super) async fn reserve(
+    core: &Core,
+    bytes: usize,
+    unreserved: usize,
+) -> Result<Reservation, Rejection> {
+    let mut memory = core.receive_budget().empty();
+    let (mut backoff, deadline) = (Backoff::default(), Instant::now() + limits::MESSAGE_TIMEOUT);
+    while bytes > unreserved && !memory.grow(bytes) {
+        if !backoff.wait(deadline).await {
+            return Err(Rejection::Memory(bytes));
+        }
+    }
+    Ok(memory)
+}

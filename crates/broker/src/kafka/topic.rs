@@ -1,0 +1,53 @@
+//! The topic of a produce or fetch request, which newer versions name by id (KIP-516).
+
+use tidelog_core::{Error, PartitionRef, Session};
+use tidelog_kafka::Uuid;
+use tidelog_types::{ErrorCode, TopicId};
+
+/// The first version of both `Produce` and `Fetch` that names topics by id.
+const BY_ID_FROM: i16 = 13;
+
+/// A topic that a request names.
+#[derive(Debug)]
+pub(super) struct Topic {
+    /// `None` if no topic has the id.
+    name: Option<String>,
+    /// Empty if the request has the name.
+    id: String,
+}
+
+impl Topic {
+    pub(super) fn resolve(session: &Session, version: i16, name: &str, Uuid(id): Uuid) -> Self {
+        if version < BY_ID_FROM {
+            return Self { name: Some(name.to_owned()), id: String::new() };
+        }
+        let name = session.topic_name(TopicId(id)).map(|name| name.to_string());
+        Self { name, id: TopicId(id).to_string() }
+    }
+
+    /// # Errors
+    /// If the topic's id is unknown or `index` is negative.
+    pub(super) fn partition(&self, index: i32) -> Result<PartitionRef<'_>, Error> {
+        let unknown =
+            || Error::new(ErrorCode::UnknownTopicId, format!("no topic has id {}", self.id));
+        partition(self.name.as_deref().ok_or_else(unknown)?, index, &self.id)
+    }
+}
+
+/// # Errors
+/// If `index` is negative.
+pub(super) fn partition<'a>(
+    topic: &'a str,
+    index: i32,
+    id: &'a str,
+) -> Result<PartitionRef<'a>, Error> {
+    let negative = |_| {
+        Error::new(ErrorCode::UnknownTopicOrPartition, format!("partition {index} is negative"))
+    };
+    Ok(PartitionRef::new(topic, u32::try_from(index).map_err(negative)?, id))
+}
+
+/// A leader epoch from a request, where a negative one means none.
+pub(super) fn leader_epoch(epoch: i32) -> Option<i32> {
+    (epoch >= 0).then_some(epoch)
+}

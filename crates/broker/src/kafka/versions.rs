@@ -1,0 +1,26 @@
+//! `ApiVersions`: the first request of every client.
+
+use tidelog_kafka::messages::api_versions::ApiVersion;
+use tidelog_kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use tidelog_kafka::{ApiKey, code};
+
+use super::Context;
+
+pub(super) async fn api_versions(_: &Context, _: ApiVersionsRequest) -> ApiVersionsResponse {
+    ApiVersionsResponse {
+        api_keys: ApiKey::ALL.iter().map(describe).collect(),
+        ..Default::default()
+    }
+}
+
+/// The response to a version of `ApiVersions` that is too new. It is sent in version 0, and tells the
+/// client which version to retry with (KIP-511).
+pub(super) fn unsupported() -> ApiVersionsResponse {
+    let api_keys = vec![describe(&ApiKey::ApiVersions)];
+    ApiVersionsResponse { error_code: code::UNSUPPORTED_VERSION, api_keys, ..Default::default() }
+}
+
+fn describe(api: &ApiKey) -> ApiVersion {
+    let (min_version, max_version) = api.advertised_versions().into_inner();
+    ApiVersion { api_key: api.number(), min_version, max_version }
+}

@@ -1,0 +1,118 @@
+//! A broker's whole configuration: [`Config`], and the sections that were added after it.
+
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
+
+use serde::Serialize;
+
+use super::{Config, ConfigError, HostPort, ListenerConfig, Span, check, load};
+
+/// Every key of `docs/config.md`. It dereferences to [`Config`].
+///
+/// Programs build `Config` with struct literals, so it cannot get new fields. New sections go here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The keys that have no field of their own here.
+    pub config: Config,
+    /// The keys in `listener.kafka` and `kafka`.
+    pub kafka: KafkaConfig,
+}
+
+/// The Kafka listener, and the defaults for its clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct KafkaConfig {
+    /// The address to listen on. Without one, the listener is off.
+    #[serde(skip)]
+    pub bind: Option<HostPort>,
+    /// The address that Kafka clients are told to connect to. Defaults to the bound address.
+    #[serde(skip)]
+    pub advertised: Option<HostPort>,
+    /// Whether a metadata request may create a topic.
+    pub auto_create_topics: bool,
+    /// The number of partitions of a topic whose creator gives none.
+    pub default_partitions: u32,
+    /// How long the first rebalance of a classic group waits for more members.
+    pub group_initial_rebalance_delay: Span,
+    /// The session timeout of members that use the KIP-848 protocol.
+    pub group_session_timeout: Span,
+}
+
+impl Default for KafkaConfig {
+    fn default() -> Self {
+        Self {
+            bind: None,
+            advertised: None,
+            auto_create_topics: true,
+            default_partitions: 1,
+            group_initial_rebalance_delay: Span::ms(3_000),
+            group_session_timeout: Span::ms(45_000),
+        }
+    }
+}
+
+impl KafkaConfig {
+    /// The listener, unless it is off.
+    #[must_use]
+    pub fn listener(&self) -> Option<ListenerConfig> {
+        Some(ListenerConfig { bind: self.bind.clone()?, advertised: self.advertised.clone() })
+    }
+}
+
+impl Settings {
+    /// Reads `path` and the `TIDELOG_*` variables in `environment`, and validates the result.
+    ///
+    /// # Errors
+    /// When the file cannot be read, or a key or value is invalid.
+    pub fn load(
+        path: Option<&Path>,
+        environment: impl Iterator<Item = (String, String)>,
+    ) -> Result<Self, ConfigError> {
+        load::load(path, environment)
+    }
+
+    /// Checks that the values are consistent with each other. [`Settings::load`] already does this.
+    ///
+    /// # Errors
+    /// The first inconsistency found.
+    pub fn check(&self) -> Result<(), ConfigError> {
+        check::check(self)
+    }
+
+    /// Formats the effective configuration as a file that [`Settings::load`] accepts. The Kafka
+    /// sections are left out if none of their keys is set.
+    #[must_use]
+    pub fn print(&self) -> String {
+        fn section(name: &str, value: &impl Serialize) -> String {
+            let keys = toml::to_string(value).expect("every value can be serialized as TOML");
+            format!("\n[{name}]\n{keys}")
+        }
+        let mut text = self.config.print();
+        text.extend(self.kafka.listener().map(|listener| section("listener.kafka", &listener)));
+        if self.kafka != KafkaConfig::default() {
+            text += &section("kafka", &self.kafka);
+        }
+        text
+    }
+}
+
+impl From<Config> for Settings {
+    fn from(config: Config) -> Self {
+        Self { config, ..Self::default() }
+    }
+}
+
+impl Deref for Settings {
+    type Target = Config;
+
+    fn deref(&self) -> &Config {
+        &self.config
+    }
+}
+
+impl DerefMut for Settings {
+    fn deref_mut(&mut self) -> &mut Config {
+        &mut self.config
+    }
+}

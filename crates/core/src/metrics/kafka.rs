@@ -1,0 +1,42 @@
+//! The metrics of the Kafka listener. Its records count in the produce and fetch metrics.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use tidelog_types::sync::MutexExt;
+
+use super::catalogue as m;
+use super::counters::{Counter, Gauge, GaugeGuard};
+use super::page::Page;
+
+/// The counters that the Kafka front end updates.
+#[derive(Debug, Default)]
+pub struct KafkaCounters {
+    connections: Arc<Gauge>,
+    requests: Mutex<BTreeMap<&'static str, u64>>,
+    rejected: Counter,
+}
+
+impl KafkaCounters {
+    /// Counts a connection as open until the guard is dropped.
+    pub fn open_connection(&self) -> GaugeGuard {
+        self.connections.admit(usize::MAX, "connections").expect("the gauge has no limit")
+    }
+
+    /// Counts a request of the API with this name.
+    pub fn count_request(&self, api: &'static str) {
+        *self.requests.locked().entry(api).or_default() += 1;
+    }
+
+    /// Counts a request that made the broker close its connection.
+    pub fn count_rejected_request(&self) {
+        self.rejected.add(1);
+    }
+
+    pub(super) fn show(&self, page: &mut Page) {
+        let requests = self.requests.locked().clone();
+        page.one(&m::KAFKA_CONNECTIONS, self.connections.value());
+        page.many(&m::KAFKA_REQUESTS, requests.into_iter().map(|(api, count)| ([api], count)));
+        page.one(&m::KAFKA_REJECTED, self.rejected.value());
+    }
+}
