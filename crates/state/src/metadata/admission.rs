@@ -5,11 +5,13 @@
 //! The price is that two concurrent requests can each pass and together break a rule. A rule here
 //! must therefore only catch mistakes: no invariant may depend on it.
 
-use tidelog_types::ErrorCode;
+use tidelog_types::FeatureLevel;
 
 use super::config::resolve;
+use super::config_key::truncate;
+use super::config_overrides::{Catalog, invalid_config};
 use super::{
-    Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue, Machine, Rejection,
+    AssignmentTarget, Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue, Machine, Rejection,
 };
 
 impl Machine {
@@ -20,10 +22,11 @@ impl Machine {
     ///
     /// # Errors
     /// `INVALID_CONFIG` if `min.compaction.lag.ms` would exceed `max.compaction.lag.ms`, in a topic
-    /// or in the cluster's defaults.
+    /// or in the cluster's defaults. `UNSUPPORTED` if a config needs the feature level `kafka`.
     pub fn admit(&self, command: &Command) -> Result<(), Rejection> {
         match command {
-            Command::CreateTopic { configs, .. } => {
+            Command::CreateTopic { configs, .. }
+            | Command::CreateAssigned { target: AssignmentTarget::NewTopic { configs, .. }, .. } => {
                 let pairs = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
                 self.admit_topic_configs(&ConfigOverrides::default(), pairs)
             }
@@ -41,15 +44,34 @@ impl Machine {
     fn admit_topic_configs<'a>(
         &self,
         before: &ConfigOverrides,
-        changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+        changes: impl Iterator<Item = (&'a str, Option<&'a str>)> + Clone,
     ) -> Result<(), Rejection> {
+        self.admit_at_level(changes.clone())?;
         let Some(after) = changed(before, changes) else { return Ok(()) };
         let lags = |topic| CompactionLags::resolve(&self.configs, topic);
         lags(before).check_change_to(lags(&after)).map_err(invalid_config)
     }
 
+    /// Below the level `kafka`, the state machine calls that level's configs unknown or invalid, as
+    /// older brokers do. Tell the user to finalize the upgrade instead.
+    fn admit_at_level<'a>(
+        &self,
+        mut changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<(), Rejection> {
+        let is_new = |(name, text): &(&str, Option<&str>)| {
+            Catalog::Base.check(name, *text).is_err() && Catalog::Kafka.check(name, *text).is_ok()
+        };
+        let what = match changes.find(is_new) {
+            Some((name, Some(text))) => format!("{name}={}", truncate(text)),
+            Some((name, None)) => name.to_owned(),
+            None => return Ok(()),
+        };
+        self.require(FeatureLevel::KAFKA, &what)
+    }
+
     /// Checks the defaults, and then every topic: a topic may set one lag and inherit the other.
     fn admit_defaults(&self, changes: &[ConfigChange]) -> Result<(), Rejection> {
+        self.admit_at_level(pairs(changes))?;
         let Some(after) = changed(&self.configs, pairs(changes)) else { return Ok(()) };
         let check = |topic: &ConfigOverrides| {
             let lags = |defaults| CompactionLags::resolve(defaults, topic);
@@ -100,20 +122,16 @@ fn changed<'a>(
     changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Option<ConfigOverrides> {
     let mut after = before.clone();
-    after.change(changes).is_ok().then_some(after)
+    after.change(Catalog::Kafka, changes).is_ok().then_some(after)
 }
 
-fn pairs(changes: &[ConfigChange]) -> impl Iterator<Item = (&str, Option<&str>)> {
+fn pairs(changes: &[ConfigChange]) -> impl Iterator<Item = (&str, Option<&str>)> + Clone {
     changes.iter().map(|change| (change.key.as_str(), change.value.as_deref()))
-}
-
-fn invalid_config(message: String) -> Rejection {
-    Rejection::new(ErrorCode::InvalidConfig, message)
 }
 
 #[cfg(test)]
 mod tests {
-    use tidelog_types::{BrokerId, FeatureLevel, Incarnation, LogPosition, Timestamp, TopicId};
+    use tidelog_types::{BrokerId, ErrorCode, Incarnation, LogPosition, Timestamp, TopicId};
 
     use super::*;
     use crate::metadata::{BrokerSpec, ClusterId};

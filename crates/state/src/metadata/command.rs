@@ -8,7 +8,7 @@
 //!   10 add partitions   11 move partitions    12 report members
 //!   13 report left        14 drain broker       15 remove broker
 //!   16 finalize upgrade   17 form cluster at a level above the first: cluster, level, brokers
-//!   18 join broker
+//!   18 join broker      19 create assigned (target 0: new topic, 1: existing topic)
 //! ```
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
@@ -154,6 +154,38 @@ pub enum Command {
         /// The requesting broker, recorded only for debugging.
         broker: BrokerId,
     },
+    /// Creates partitions on the given brokers, in a new or an existing topic. Needs
+    /// [`FeatureLevel::KAFKA`].
+    CreateAssigned {
+        /// The topic's id, which is random for a new topic.
+        topic: TopicId,
+        /// Whether the topic is new.
+        target: AssignmentTarget,
+        /// The replicas of each new partition, in partition order. The first replica is the
+        /// preferred leader.
+        assignments: Vec<Vec<BrokerId>>,
+        /// Brokers that the proposer cannot reach. They start a partition's first election only if
+        /// no other replica can.
+        unreachable: Vec<BrokerId>,
+    },
+}
+
+/// The topic that gets the partitions of a [`Command::CreateAssigned`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AssignmentTarget {
+    /// The command creates the topic.
+    NewTopic {
+        /// The topic's name.
+        name: String,
+        /// Config overrides, as pairs of Kafka's config name and a value.
+        configs: Vec<(String, String)>,
+    },
+    /// The command adds partitions to the topic.
+    ExistingTopic {
+        /// The number of the first new partition, which must equal the topic's partition count.
+        first_partition: u32,
+    },
 }
 
 /// The scope to which a config change applies.
@@ -256,12 +288,9 @@ fn write_command(writer: &mut Writer, command: &Command) {
             writer.text(name);
             writer.option(*partitions, Writer::u32);
             writer.option(*replication_factor, Writer::u32);
-            writer.list(configs.iter(), |writer, (key, value)| {
-                writer.text(key);
-                writer.text(value);
-            });
+            write_configs(writer, configs);
             writer.u32(*rotation);
-            writer.list(unreachable.iter(), |writer, broker| writer.u32(broker.0));
+            write_broker_ids(writer, unreachable);
         }
         Command::DeleteTopic { topic } => writer.tag(5).u128(topic.0),
         Command::SetConfigs { scope, changes } => {
@@ -292,12 +321,12 @@ fn write_command(writer: &mut Writer, command: &Command) {
             writer.tag(10).u128(topic.0);
             writer.u32(*partitions);
             writer.u32(*rotation);
-            writer.list(unreachable.iter(), |writer, broker| writer.u32(broker.0));
+            write_broker_ids(writer, unreachable);
         }
         Command::MovePartitions { moves } => {
             writer.tag(11).list(moves.iter(), |writer, one| {
                 write_group(writer, one.group);
-                writer.list(one.replicas.iter(), |writer, broker| writer.u32(broker.0));
+                write_broker_ids(writer, &one.replicas);
             });
         }
         Command::ReportMembers { reports } => {
@@ -319,6 +348,12 @@ fn write_command(writer: &mut Writer, command: &Command) {
         Command::RemoveBroker { broker } => writer.tag(15).u32(broker.0),
         Command::FinalizeUpgrade { level } => writer.tag(16).u32(level.0),
         Command::JoinBroker { token } => writer.tag(18).u128(*token),
+        Command::CreateAssigned { topic, target, assignments, unreachable } => {
+            writer.tag(19).u128(topic.0);
+            write_target(writer, target);
+            writer.list(assignments.iter(), |writer, replicas| write_broker_ids(writer, replicas));
+            write_broker_ids(writer, unreachable);
+        }
     }
 }
 
@@ -336,9 +371,9 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
             name: reader.text()?,
             partitions: reader.option(Reader::u32)?,
             replication_factor: reader.option(Reader::u32)?,
-            configs: reader.list(|reader| Ok((reader.text()?, reader.text()?)))?,
+            configs: read_configs(reader)?,
             rotation: reader.u32()?,
-            unreachable: reader.list(|reader| reader.u32().map(BrokerId))?,
+            unreachable: read_broker_ids(reader)?,
         },
         5 => Command::DeleteTopic { topic: TopicId(reader.u128()?) },
         6 => Command::SetConfigs {
@@ -360,12 +395,12 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
             topic: TopicId(reader.u128()?),
             partitions: reader.u32()?,
             rotation: reader.u32()?,
-            unreachable: reader.list(|reader| reader.u32().map(BrokerId))?,
+            unreachable: read_broker_ids(reader)?,
         },
         11 => Command::MovePartitions {
             moves: reader.list(|reader| {
                 let group = read_group(reader)?;
-                let replicas = reader.list(|reader| reader.u32().map(BrokerId))?;
+                let replicas = read_broker_ids(reader)?;
                 Ok(PartitionMove { group, replicas })
             })?,
         },
@@ -383,8 +418,51 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
             brokers: reader.list(read_broker)?,
         },
         18 => Command::JoinBroker { token: reader.u128()? },
+        19 => Command::CreateAssigned {
+            topic: TopicId(reader.u128()?),
+            target: read_target(reader)?,
+            assignments: reader.list(read_broker_ids)?,
+            unreachable: read_broker_ids(reader)?,
+        },
         _ => return Err(reader.malformed()),
     })
+}
+
+fn write_target(writer: &mut Writer, target: &AssignmentTarget) {
+    match target {
+        AssignmentTarget::NewTopic { name, configs } => {
+            writer.tag(0).text(name);
+            write_configs(writer, configs);
+        }
+        AssignmentTarget::ExistingTopic { first_partition } => writer.tag(1).u32(*first_partition),
+    }
+}
+
+fn read_target(reader: &mut Reader<'_>) -> Result<AssignmentTarget, DecodeError> {
+    match reader.u8()? {
+        0 => Ok(AssignmentTarget::NewTopic { name: reader.text()?, configs: read_configs(reader)? }),
+        1 => Ok(AssignmentTarget::ExistingTopic { first_partition: reader.u32()? }),
+        _ => Err(reader.malformed()),
+    }
+}
+
+fn write_configs(writer: &mut Writer, configs: &[(String, String)]) {
+    writer.list(configs.iter(), |writer, (key, value)| {
+        writer.text(key);
+        writer.text(value);
+    });
+}
+
+fn read_configs(reader: &mut Reader<'_>) -> Result<Vec<(String, String)>, DecodeError> {
+    reader.list(|reader| Ok((reader.text()?, reader.text()?)))
+}
+
+fn write_broker_ids(writer: &mut Writer, brokers: &[BrokerId]) {
+    writer.list(brokers.iter(), |writer, broker| writer.u32(broker.0));
+}
+
+fn read_broker_ids(reader: &mut Reader<'_>) -> Result<Vec<BrokerId>, DecodeError> {
+    reader.list(|reader| reader.u32().map(BrokerId))
 }
 
 fn write_group(writer: &mut Writer, group: RaftGroupId) {

@@ -1,16 +1,21 @@
 //! The effective configuration of a topic: its own overrides, then the cluster-wide defaults, then
 //! the built-in defaults.
 
-use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tidelog_types::Durability;
+use tidelog_types::batch::BATCH_BYTES_MAX;
 
-use super::{CONFIG_KEYS, ConfigKey, ConfigValue, InvalidConfig};
+use super::config_spec::{TIMESTAMP_AFTER_MAX_MS, TIMESTAMP_BEFORE_MAX_MS};
+use super::{CONFIG_KEYS, ConfigKey, ConfigOverrides, ConfigSpec, ConfigValue};
 use crate::partition::CompactionPolicy;
 
 /// The value of `max.compaction.lag.ms` that means no limit, as in Kafka.
 const NO_LAG_MAX: Duration = Duration::from_millis(i64::MAX as u64);
+
+/// The segment sizes that the log supports. Kafka's range for `segment.bytes` is wider.
+const SEGMENT_BYTES: RangeInclusive<u64> = 4096..=1 << 30;
 
 /// Where a value comes from. Later variants override earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,46 +39,66 @@ pub struct ConfigEntry {
     pub source: ConfigSource,
 }
 
-/// The configs that are explicitly set in one scope: a topic or the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ConfigOverrides {
-    values: BTreeMap<ConfigKey, ConfigValue>,
+/// The values of any config in each scope.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScopedConfig {
+    /// The config.
+    pub spec: &'static ConfigSpec,
+    /// The topic's override.
+    pub topic: Option<String>,
+    /// The cluster-wide default.
+    pub cluster: Option<String>,
 }
 
-impl ConfigOverrides {
-    /// The value of `key`, if it is set in this scope.
+impl ScopedConfig {
+    pub(super) fn all(cluster: &ConfigOverrides, topic: &ConfigOverrides) -> Vec<Self> {
+        let scoped = |spec| Self { spec, topic: topic.text(spec), cluster: cluster.text(spec) };
+        ConfigSpec::all().iter().map(scoped).collect()
+    }
+
+    /// The effective value.
     #[must_use]
-    pub fn find(&self, key: ConfigKey) -> Option<ConfigValue> {
-        self.values.get(&key).copied()
+    pub fn value(&self) -> String {
+        let set = self.topic.as_ref().or(self.cluster.as_ref());
+        set.cloned().unwrap_or_else(|| self.spec.default_value())
     }
 
-    /// The configs set in this scope, sorted by name.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = (ConfigKey, ConfigValue)> {
-        self.values.iter().map(|(key, value)| (*key, *value))
+    /// Where the effective value was set.
+    #[must_use]
+    pub const fn source(&self) -> ConfigSource {
+        match (&self.topic, &self.cluster) {
+            (Some(_), _) => ConfigSource::Topic,
+            (None, Some(_)) => ConfigSource::Cluster,
+            (None, None) => ConfigSource::Default,
+        }
     }
+}
 
-    /// Applies (name, value) changes atomically. A value of `None` removes the override. Returns
-    /// whether anything changed.
-    pub(super) fn change<'a>(
-        &mut self,
-        changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
-    ) -> Result<bool, InvalidConfig> {
-        let mut checked = BTreeMap::new();
-        for (name, text) in changes {
-            let key = ConfigKey::from_name(name)?;
-            let value = text.map(|text| key.parse(text)).transpose()?;
-            if checked.insert(key, value).is_some() {
-                return Err(InvalidConfig::Twice { key });
-            }
+/// How a topic treats the timestamps of produced records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TimestampPolicy {
+    /// Whether the leader replaces the timestamps with its own time.
+    pub log_append_time: bool,
+    /// How far a timestamp may be behind the leader's clock. `None` if there is no limit.
+    pub before_max_ms: Option<i64>,
+    /// How far a timestamp may be ahead of the leader's clock. `None` if there is no limit.
+    pub after_max_ms: Option<i64>,
+}
+
+impl TimestampPolicy {
+    pub(super) fn resolve(cluster: &ConfigOverrides, topic: &ConfigOverrides) -> Self {
+        let key = ConfigKey::MessageTimestampType;
+        let kind = topic.find(key).or(cluster.find(key));
+        let limit = |name| {
+            topic.further_number(name).or(cluster.further_number(name)).filter(|ms| *ms < i64::MAX)
+        };
+        Self {
+            log_append_time: kind == Some(ConfigValue::Word("LogAppendTime")),
+            before_max_ms: limit(TIMESTAMP_BEFORE_MAX_MS),
+            after_max_ms: limit(TIMESTAMP_AFTER_MAX_MS),
         }
-        let before = self.values.clone();
-        for (key, value) in checked {
-            match value {
-                Some(value) => self.values.insert(key, value),
-                None => self.values.remove(&key),
-            };
-        }
-        Ok(self.values != before)
     }
 }
 
@@ -118,7 +143,7 @@ impl TopicConfig {
         let number = |key: ConfigKey| -> Option<u64> {
             let entry = entries.iter().find(|entry| entry.key == key)?;
             match entry.value {
-                // -1 fails the conversion and becomes `None`, which means no limit.
+                // A negative number fails the conversion and becomes `None`, which means no limit.
                 ConfigValue::Number(number) => u64::try_from(number).ok(),
                 ConfigValue::Permille(permille) => Some(u64::from(permille)),
                 ConfigValue::Word(_) => None,
@@ -132,6 +157,7 @@ impl TopicConfig {
         let (compacts, deletes) = match word(ConfigKey::CleanupPolicy) {
             Some("compact") => (true, false),
             Some("compact,delete") => (true, true),
+            Some("") => (false, false),
             _ => (false, true),
         };
         let durability = match word(ConfigKey::Durability) {
@@ -140,6 +166,8 @@ impl TopicConfig {
         };
         let bounded = "this config is never negative";
         let batch_bytes_max = number(ConfigKey::MaxMessageBytes).expect(bounded);
+        let batch_bytes_max = batch_bytes_max.min(BATCH_BYTES_MAX as u64);
+        let segment_bytes = number(ConfigKey::SegmentBytes).expect(bounded);
         let compaction = CompactionPolicy {
             dirty_permille_min: number(ConfigKey::MinCleanableDirtyRatio)
                 .and_then(|permille| u16::try_from(permille).ok())
@@ -154,7 +182,7 @@ impl TopicConfig {
             compaction: compacts.then_some(compaction),
             durability,
             segment_age: millis(ConfigKey::SegmentMs).expect(bounded),
-            segment_bytes: number(ConfigKey::SegmentBytes).expect(bounded),
+            segment_bytes: segment_bytes.clamp(*SEGMENT_BYTES.start(), *SEGMENT_BYTES.end()),
             batch_bytes_max: u32::try_from(batch_bytes_max).expect("at most 16 MiB"),
         }
     }
@@ -163,6 +191,7 @@ impl TopicConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::config_overrides::Catalog;
 
     #[test]
     fn a_config_resolves_to_types() {
@@ -173,7 +202,7 @@ mod tests {
         assert_eq!(config.retention_bytes, None);
         assert_eq!(config.segment_bytes, 64 << 20);
         let changes = [("retention.ms", Some("-1")), ("retention.bytes", Some("5"))];
-        assert_eq!(topic.change(changes.into_iter()), Ok(true));
+        assert_eq!(topic.change(Catalog::Base, changes.into_iter()), Ok(true));
         let config = TopicConfig::resolve(&none, &topic);
         assert_eq!((config.retention, config.retention_bytes), (None, Some(5)));
         assert_eq!((config.compaction, config.segment_age.as_secs()), (None, 7 * 86_400));
@@ -188,14 +217,14 @@ mod tests {
             ("min.cleanable.dirty.ratio", Some("0.25")),
             ("delete.retention.ms", Some("0")),
         ];
-        assert_eq!(topic.change(changes.into_iter()), Ok(true));
+        assert_eq!(topic.change(Catalog::Base, changes.into_iter()), Ok(true));
         let config = TopicConfig::resolve(&none, &topic);
         assert_eq!((config.retention, config.retention_bytes), (None, None));
         let policy = config.compaction.expect("the topic is compacted");
         assert_eq!((policy.dirty_permille_min, policy.lag_max), (250, None));
         assert_eq!(policy.delete_retention, Duration::ZERO);
         let both = [("cleanup.policy", Some("delete,compact")), ("retention.ms", Some("9"))];
-        assert_eq!(topic.change(both.into_iter()), Ok(true));
+        assert_eq!(topic.change(Catalog::Base, both.into_iter()), Ok(true));
         let config = TopicConfig::resolve(&none, &topic);
         assert_eq!(config.retention, Some(Duration::from_millis(9)));
         assert!(config.compaction.is_some());

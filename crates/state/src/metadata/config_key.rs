@@ -1,9 +1,11 @@
-//! The topic configs that exist: their Kafka names, valid values and defaults.
+//! The topic configs that exist below the feature level `kafka`: their Kafka names, valid values
+//! and defaults. From that level on, `config_spec` adds keys and widens the ranges.
 
 use std::fmt;
-use std::ops::RangeInclusive;
 
 use tidelog_types::FeatureLevel;
+
+use super::config_rule::Rule;
 
 /// A topic config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,7 +13,8 @@ pub enum ConfigKey {
     /// `cleanup.policy`: how old records are removed. One of `delete` (the default), `compact`
     /// (keep the latest record per key) or `compact,delete`.
     CleanupPolicy,
-    /// `compression.type`: only `producer` is supported, so batches are stored as they were sent.
+    /// `compression.type`: has no effect, because batches are stored as they were sent. Default:
+    /// `producer`.
     CompressionType,
     /// `delete.retention.ms`: how long a tombstone is kept after all replicas have compacted away
     /// the records that it deletes. Default: 1 day. If it is too short, a slow consumer that reads
@@ -27,8 +30,8 @@ pub enum ConfigKey {
     /// `max.message.bytes`: the maximum size of a record batch. Default: 1 MiB plus 1 KiB. Larger
     /// batches are rejected. If it is too high, a single batch can stall a partition.
     MaxMessageBytes,
-    /// `message.timestamp.type`: only `CreateTime` is supported, so records keep the producer's
-    /// timestamp.
+    /// `message.timestamp.type`: with `CreateTime` (the default), records keep the producer's
+    /// timestamp. With `LogAppendTime`, the leader replaces it.
     MessageTimestampType,
     /// `min.cleanable.dirty.ratio`: the fraction of a log that must be uncompacted before
     /// compaction runs again. Default: 0.5. A lower value rewrites logs more often, and a higher
@@ -73,27 +76,6 @@ pub const CONFIG_KEYS: [ConfigKey; 14] = [
 
 const MIB: i64 = 1024 * 1024;
 const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
-
-/// The values that a config accepts, and its default.
-enum Rule {
-    /// A number in `min..=max`. -1 is also valid if `minus_one` describes its meaning.
-    Number { default: i64, min: i64, max: i64, unit: &'static str, minus_one: Option<&'static str> },
-    /// A number from 0 to 1 with up to three decimals.
-    Ratio { default_permille: u16 },
-    /// One of these words. The first is the default.
-    Word(&'static [&'static str]),
-}
-
-impl Rule {
-    const fn number(default: i64, range: RangeInclusive<i64>, unit: &'static str) -> Self {
-        Self::Number { default, min: *range.start(), max: *range.end(), unit, minus_one: None }
-    }
-
-    /// A positive number, or -1 for no limit.
-    const fn limit(default: i64, unit: &'static str) -> Self {
-        Self::Number { default, min: 1, max: i64::MAX, unit, minus_one: Some("no limit") }
-    }
-}
 
 impl ConfigKey {
     /// The config's name, as in Kafka.
@@ -155,58 +137,25 @@ impl ConfigKey {
     /// The built-in default.
     #[must_use]
     pub const fn default_value(self) -> ConfigValue {
-        match self.rule() {
-            Rule::Number { default, .. } => ConfigValue::Number(default),
-            Rule::Ratio { default_permille } => ConfigValue::Permille(default_permille),
-            Rule::Word(words) => ConfigValue::Word(words[0]),
-        }
+        self.rule().default_value()
     }
 
-    /// Parses and validates a value.
+    /// Parses a value, and validates it against the range below the feature level `kafka`.
     ///
     /// # Errors
     /// If the value is invalid. The error describes the valid values.
     pub fn parse(self, text: &str) -> Result<ConfigValue, InvalidConfig> {
-        let value = match self.rule() {
-            Rule::Number { min, max, minus_one, .. } => text
-                .parse()
-                .ok()
-                .filter(|n| (min..=max).contains(n) || (*n == -1 && minus_one.is_some()))
-                .map(ConfigValue::Number),
-            Rule::Ratio { .. } => permille(text).map(ConfigValue::Permille),
-            // Kafka treats `cleanup.policy` as a list, so accept either order.
-            Rule::Word(words) if text == "delete,compact" => {
-                words.iter().find(|word| **word == "compact,delete").map(|w| ConfigValue::Word(w))
-            }
-            Rule::Word(words) => {
-                words.iter().find(|word| **word == text).map(|word| ConfigValue::Word(word))
-            }
-        };
+        let value = self.rule().parse(text);
         value.ok_or_else(|| InvalidConfig::Value { key: self, value: truncate(text) })
     }
 
     /// Describes the valid values, for error messages.
     #[must_use]
     pub fn allowed(self) -> String {
-        match self.rule() {
-            Rule::Number { min, max, unit, minus_one, .. } => {
-                let minus_one = minus_one.map(|meaning| format!("-1 ({meaning}) or "));
-                let minus_one = minus_one.unwrap_or_default();
-                match max {
-                    i64::MAX => format!("{minus_one}at least {min} {unit}"),
-                    max => format!("{minus_one}{min} to {max} {unit}"),
-                }
-            }
-            Rule::Ratio { .. } => "0 to 1, with up to three decimals".to_owned(),
-            Rule::Word([word]) => format!("{word:?}, the only supported value"),
-            Rule::Word(words) => format!(
-                "one of {}",
-                words.iter().map(|word| format!("{word:?}")).collect::<Vec<_>>().join(", ")
-            ),
-        }
+        self.rule().allowed()
     }
 
-    const fn rule(self) -> Rule {
+    pub(super) const fn rule(self) -> Rule {
         match self {
             Self::CleanupPolicy => Rule::Word(&["delete", "compact", "compact,delete"]),
             Self::CompressionType => Rule::Word(&["producer"]),
@@ -218,23 +167,12 @@ impl ConfigKey {
             Self::MinCleanableDirtyRatio => Rule::Ratio { default_permille: 500 },
             Self::MinCompactionLagMs => Rule::number(0, 0..=i64::MAX, "ms"),
             Self::MinInsyncReplicas => Rule::number(1, 1..=15, "replicas"),
-            Self::RetentionBytes => Rule::limit(-1, "bytes"),
-            Self::RetentionMs => Rule::limit(7 * DAY_MS, "ms"),
+            Self::RetentionBytes => Rule::limit(-1, 1, "bytes"),
+            Self::RetentionMs => Rule::limit(7 * DAY_MS, 1, "ms"),
             Self::SegmentBytes => Rule::number(64 * MIB, 4096..=1024 * MIB, "bytes"),
             Self::SegmentMs => Rule::number(7 * DAY_MS, 1..=i64::MAX, "ms"),
         }
     }
-}
-
-/// Parses a number from 0 to 1 with up to three decimals, and returns it in thousandths.
-fn permille(text: &str) -> Option<u16> {
-    let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
-    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    if whole.len() != 1 || decimals.len() > 3 || !is_digits(whole) || !is_digits(decimals) {
-        return None;
-    }
-    let thousandths: u16 = format!("{whole}{decimals:0<3}").parse().ok()?;
-    (thousandths <= 1000).then_some(thousandths)
 }
 
 impl fmt::Display for ConfigKey {
@@ -308,7 +246,7 @@ impl fmt::Display for InvalidConfig {
 impl std::error::Error for InvalidConfig {}
 
 /// Truncates user input so that an error message that quotes it stays short.
-fn truncate(text: &str) -> String {
+pub(super) fn truncate(text: &str) -> String {
     const CHARACTERS_MAX: usize = 60;
     match text.char_indices().nth(CHARACTERS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -39,6 +39,9 @@ impl Machine {
             Command::JoinBroker { .. } => {
                 self.require(FeatureLevel::IDS, "joining without a broker_id")
             }
+            Command::CreateAssigned { .. } => {
+                self.require(FeatureLevel::KAFKA, "an explicit replica assignment")
+            }
             _ => Ok(()),
         }
     }

@@ -8,9 +8,10 @@ use tidelog_types::{
 };
 
 use super::config::resolve;
+use super::config_overrides::Catalog;
 use super::{
-    Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry, ConfigOverrides,
-    ConfigScope, InvalidConfig, Leader, LeaderReport, Outcome, Partition, PartitionState,
+    AssignmentTarget, ScopedConfig, TimestampPolicy, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry, ConfigOverrides,
+    ConfigScope, Leader, LeaderReport, Outcome, Partition, PartitionState,
     Rejection, Reply, Topic, TopicConfig, TopicState,
 };
 use crate::DecodeError;
@@ -98,10 +99,19 @@ impl Machine {
     /// # Errors
     /// If applying the command now would reject it.
     pub fn dry_run(&self, command: &Command, now: Timestamp) -> Result<Outcome, Rejection> {
+        self.preview(command, now).map(|(outcome, _)| outcome)
+    }
+
+    /// Like [`Machine::dry_run`], but also returns the changed copy of the state.
+    ///
+    /// # Errors
+    /// If applying the command now would reject it.
+    pub fn preview(&self, command: &Command, now: Timestamp) -> Result<(Outcome, Self), Rejection> {
         let mut copy = self.clone();
         let at = copy.applied().unwrap_or_default();
         let next = LogPosition { term: at.term, index: at.index.next() };
-        copy.apply(next, command, now).reply
+        let outcome = copy.apply(next, command, now).reply?;
+        Ok((outcome, copy))
     }
 
     /// The last applied entry.
@@ -219,7 +229,24 @@ impl Machine {
         Some(TopicConfig::resolve(&self.configs, &topic.configs))
     }
 
-    /// The effective configs of a scope with their sources, sorted by name. `None` if the topic is
+    /// How a topic treats the timestamps of produced records.
+    #[must_use]
+    pub fn timestamp_policy(&self, id: TopicId) -> Option<TimestampPolicy> {
+        Some(TimestampPolicy::resolve(&self.configs, &self.topics.get(&id)?.configs))
+    }
+
+    /// Every config with the values that apply to a scope, sorted by name. `None` if the topic is
+    /// unknown.
+    #[must_use]
+    pub fn scoped_configs(&self, scope: ConfigScope) -> Option<Vec<ScopedConfig>> {
+        let topic = match scope {
+            ConfigScope::Cluster => &ConfigOverrides::default(),
+            ConfigScope::Topic(id) => &self.topics.get(&id)?.configs,
+        };
+        Some(ScopedConfig::all(&self.configs, topic))
+    }
+
+    /// The effective values and sources of the configs in [`CONFIG_KEYS`]. `None` if the topic is
     /// unknown.
     #[must_use]
     pub fn describe_configs(&self, scope: ConfigScope) -> Option<[ConfigEntry; CONFIG_KEYS.len()]> {
@@ -281,6 +308,15 @@ impl Machine {
             Command::AddPartitions { topic, partitions, rotation, unreachable } => {
                 self.add_partitions(*topic, *partitions, *rotation, unreachable, changes)
             }
+            Command::CreateAssigned { topic, target, assignments, unreachable } => match target {
+                AssignmentTarget::NewTopic { name, configs } => {
+                    let new = (*topic, name.as_str(), append_time);
+                    self.create_assigned_topic(new, configs, assignments, unreachable, changes)
+                }
+                AssignmentTarget::ExistingTopic { first_partition: first } => {
+                    self.add_assigned_partitions(*topic, *first, assignments, unreachable, changes)
+                }
+            },
         }
     }
 
@@ -303,7 +339,7 @@ impl Machine {
                 (&mut topic.configs, Change::TopicConfig(id))
             }
         };
-        if configs.change(pairs)? {
+        if configs.change(Catalog::at(self.feature_level), pairs)? {
             changes.push(change);
         }
         Ok(Outcome::ConfigsSet)
@@ -372,12 +408,6 @@ impl Machine {
         };
         self.producer_id_next = next;
         Ok(Outcome::ProducerIds { first: ProducerId(first), count: PRODUCER_IDS_PER_BLOCK })
-    }
-}
-
-impl From<InvalidConfig> for Rejection {
-    fn from(invalid: InvalidConfig) -> Self {
-        Self::new(ErrorCode::InvalidConfig, invalid.to_string())
     }
 }
 

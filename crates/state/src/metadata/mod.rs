@@ -22,8 +22,9 @@
 //!
 //! # The life of a partition
 //!
-//! 1. [`Command::CreateTopic`] chooses the replicas with [`place`]. Each partition starts as
-//!    [`PartitionState::Creating`], and its initial voters bootstrap the Raft group.
+//! 1. [`Command::CreateTopic`] chooses the replicas with [`place`], or a client lists them in
+//!    [`Command::CreateAssigned`]. Each partition starts as [`PartitionState::Creating`], and its
+//!    initial voters bootstrap the Raft group.
 //! 2. The first leader's report makes it [`PartitionState::Active`]. From then on, a broker with no
 //!    data for the partition must not bootstrap it again, because that could discard committed
 //!    records.
@@ -45,11 +46,15 @@
 //! The invariants are listed on [`Machine`] and [`Partition`].
 
 mod admission;
+mod assignment;
 mod broker;
 mod change;
 mod command;
 mod config;
 mod config_key;
+mod config_overrides;
+mod config_rule;
+mod config_spec;
 mod features;
 mod machine;
 mod moves;
@@ -67,9 +72,11 @@ pub use broker::{
     LISTENERS_MAX, RACK_BYTES_MAX,
 };
 pub use change::Change;
-pub use command::{Command, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove};
-pub use config::{ConfigEntry, ConfigOverrides, ConfigSource, TopicConfig};
+pub use command::{AssignmentTarget, Command, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove};
+pub use config::{ConfigEntry, ConfigSource, ScopedConfig, TimestampPolicy, TopicConfig};
 pub use config_key::{CONFIG_KEYS, ConfigKey, ConfigValue, InvalidConfig};
+pub use config_overrides::ConfigOverrides;
+pub use config_spec::{ConfigSpec, ConfigType};
 pub use features::check_levels;
 pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};
 pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};

@@ -1,10 +1,10 @@
 //! The snapshot format of the metadata.
 //!
 //! ```text
-//! version u8 = 4, or 3 at the first feature level
+//! version u8 = 3, 4 or 5
 //! applied      option (term u64, index u64)
 //! cluster      option u128
-//! feature_level u32, in version 4
+//! feature_level u32, from version 4 on
 //! producer_id_next i64
 //! configs      list of (key text, value text)
 //! brokers      list of (id u32, incarnation u32, token u128, rack option text, addresses,
@@ -20,7 +20,8 @@
 //!
 //! Version 2 added `voters_at`, `revision` and `leaving`. Version 3 added `draining` and `removed`.
 //! Version 4 added `feature_level`. A cluster at the first feature level still writes version 3, so
-//! that its brokers can be downgraded.
+//! that its brokers can be downgraded. Version 5 has the layout of version 4, and allows the config
+//! keys and values of the feature level `kafka`. It is written only while one of those is set.
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
@@ -33,6 +34,7 @@ use tidelog_types::{
 };
 
 use super::command::{read_raised_level, read_registration, write_registration};
+use super::config_overrides::Catalog;
 use super::{
     Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState, Topic,
     TopicState,
@@ -41,14 +43,17 @@ use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 4;
+pub const VERSION: u8 = 5;
 
-/// The version written at the first feature level, and for individually encoded topics and brokers.
+/// The version written above the first feature level, unless the configs need a newer one.
+const VERSION_OF_BASE_CONFIGS: u8 = 4;
+
+/// The version written at the first feature level, and the lowest for single topics and brokers.
 const VERSION_OF_FIRST_LEVEL: u8 = 3;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     let is_first = machine.feature_level == FeatureLevel::FIRST;
-    let mut writer = Writer::new(if is_first { VERSION_OF_FIRST_LEVEL } else { VERSION });
+    let mut writer = Writer::new(version(machine));
     writer.option(machine.applied, Writer::position);
     writer.option(machine.cluster, |writer, cluster| writer.u128(cluster.0));
     if !is_first {
@@ -63,6 +68,18 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     });
     writer.list(machine.topics.values(), write_topic);
     writer.finish()
+}
+
+/// The oldest version that can hold the state.
+fn version(machine: &Machine) -> u8 {
+    let mut scopes = machine.topics().map(|topic| &topic.configs).chain([&machine.configs]);
+    if machine.feature_level == FeatureLevel::FIRST {
+        VERSION_OF_FIRST_LEVEL
+    } else if scopes.any(ConfigOverrides::needs_kafka_catalog) {
+        VERSION
+    } else {
+        VERSION_OF_BASE_CONFIGS
+    }
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
@@ -107,7 +124,9 @@ impl Topic {
     /// Encodes one topic in the snapshot format, for stores that keep one value per topic.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut writer = Writer::new(VERSION_OF_FIRST_LEVEL);
+        let version =
+            if self.configs.needs_kafka_catalog() { VERSION } else { VERSION_OF_FIRST_LEVEL };
+        let mut writer = Writer::new(version);
         write_topic(&mut writer, self);
         writer.finish()
     }
@@ -157,17 +176,19 @@ fn read_broker(reader: &mut Reader<'_>) -> Result<Broker, DecodeError> {
 }
 
 fn write_configs(writer: &mut Writer, configs: &ConfigOverrides) {
-    writer.list(configs.iter(), |writer, (key, value)| {
-        writer.text(key.name());
-        writer.text(&value.to_string());
+    writer.list(configs.texts().into_iter(), |writer, (name, value)| {
+        writer.text(name);
+        writer.text(&value);
     });
 }
 
 fn read_configs(reader: &mut Reader<'_>) -> Result<ConfigOverrides, DecodeError> {
     let pairs = reader.list(|reader| Ok((reader.text()?, reader.text()?)))?;
     let mut configs = ConfigOverrides::default();
+    let catalog =
+        if reader.version() > VERSION_OF_BASE_CONFIGS { Catalog::Kafka } else { Catalog::Base };
     configs
-        .change(pairs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str()))))
+        .change(catalog, pairs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str()))))
         .map_err(|_| reader.malformed())?;
     Ok(configs)
 }

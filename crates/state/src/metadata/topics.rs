@@ -7,6 +7,7 @@ use tidelog_types::{
     Timestamp, TopicId, TopicName,
 };
 
+use super::config_overrides::Catalog;
 use super::machine::unknown_topic;
 use super::{
     Broker, Change, Command, ConfigOverrides, Machine, Outcome, PARTITIONS_MAX,
@@ -35,36 +36,49 @@ impl Machine {
         else {
             unreachable!("called only for CreateTopic")
         };
-        let name = TopicName::new(name)
-            .map_err(|invalid| Rejection::new(ErrorCode::InvalidTopic, invalid.to_string()))?;
+        let name = topic_name(name)?;
         if let Some(outcome) = self.find_same_creation(*id, &name)? {
             return Ok(outcome);
         }
         let partitions = self.check_partitions(*partitions)?;
         let replication_factor = self.check_replication_factor(*replication_factor)?;
-        let mut configs = ConfigOverrides::default();
-        let pairs = wanted.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
-        self.require_for_configs(pairs.clone())?;
-        configs.change(pairs)?;
+        let configs = self.new_configs(wanted)?;
 
         let candidates = self.candidates(replication_factor, unreachable);
         let placed = place(candidates, partitions, replication_factor, *rotation);
         let partitions = placed.into_iter().map(|r| self.new_partition(r, unreachable)).collect();
-        let topic = Topic {
-            id: *id,
-            name: name.clone(),
-            state: TopicState::Live,
-            created,
-            configs,
-            partitions,
-            deleting_on: Vec::new(),
-        };
+        Ok(self.insert_topic(*id, name, created, configs, partitions, changes))
+    }
+
+    /// Validates the configs of a new topic.
+    pub(super) fn new_configs(
+        &self,
+        wanted: &[(String, String)],
+    ) -> Result<ConfigOverrides, Rejection> {
+        let mut configs = ConfigOverrides::default();
+        let pairs = wanted.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+        self.require_for_configs(pairs.clone())?;
+        configs.change(Catalog::at(self.feature_level), pairs)?;
+        Ok(configs)
+    }
+
+    pub(super) fn insert_topic(
+        &mut self,
+        id: TopicId,
+        name: TopicName,
+        created: Timestamp,
+        configs: ConfigOverrides,
+        partitions: Vec<Partition>,
+        changes: &mut Vec<Change>,
+    ) -> Outcome {
+        self.names.insert(name.clone(), id);
+        let (state, deleting_on) = (TopicState::Live, Vec::new());
+        let topic = Topic { id, name, state, created, configs, partitions, deleting_on };
         let outcome = creation_outcome(&topic);
-        let replaced = self.topics.insert(*id, topic);
+        let replaced = self.topics.insert(id, topic);
         assert!(replaced.is_none(), "a new topic has an unused id");
-        self.names.insert(name, *id);
-        changes.push(Change::TopicCreated(*id));
-        Ok(outcome)
+        changes.push(Change::TopicCreated(id));
+        outcome
     }
 
     /// Raises a topic's partition count to `wanted`. The new partitions get the replication factor
@@ -77,11 +91,7 @@ impl Machine {
         unreachable: &[BrokerId],
         changes: &mut Vec<Change>,
     ) -> Reply {
-        if id.is_internal() {
-            return Err(internal_topic(id));
-        }
-        let live = self.topics.get(&id).filter(|topic| topic.state == TopicState::Live);
-        let topic = live.ok_or_else(|| unknown_topic(id))?;
+        let topic = self.changeable_topic(id)?;
         let present = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         if wanted < present {
             let message = format!(
@@ -99,11 +109,31 @@ impl Machine {
         let factor = self.check_replication_factor(u32::try_from(replicas).ok())?;
         let placed = place(self.candidates(factor, unreachable), added, factor, rotation);
         let new: Vec<_> = placed.into_iter().map(|r| self.new_partition(r, unreachable)).collect();
+        Ok(self.append_partitions(id, new, changes))
+    }
+
+    /// Looks up a live topic that is not internal.
+    pub(super) fn changeable_topic(&self, id: TopicId) -> Result<&Topic, Rejection> {
+        if id.is_internal() {
+            return Err(internal_topic(id));
+        }
+        let live = self.topics.get(&id).filter(|topic| topic.state == TopicState::Live);
+        live.ok_or_else(|| unknown_topic(id))
+    }
+
+    pub(super) fn append_partitions(
+        &mut self,
+        id: TopicId,
+        new: Vec<Partition>,
+        changes: &mut Vec<Change>,
+    ) -> Outcome {
+        let partitions = &mut self.topics.get_mut(&id).expect("the topic exists").partitions;
+        let first = partitions.len() as u32;
+        partitions.extend(new);
+        let total = partitions.len() as u32;
         let group = |number| Change::Partition(RaftGroupId::new(id, PartitionId(number)));
-        changes.extend((present..wanted).map(group));
-        let topic = self.topics.get_mut(&id).expect("the topic exists");
-        topic.partitions.extend(new);
-        Ok(Outcome::PartitionsAdded { partitions: wanted })
+        changes.extend((first..total).map(group));
+        Outcome::PartitionsAdded { partitions: total }
     }
 
     /// Deletes a topic. A retry succeeds as long as the deletion is still in progress.
@@ -141,7 +171,7 @@ impl Machine {
 
     /// Returns the original outcome if this is a retry of a successful creation. Fails if the name
     /// or id is unavailable, or if the cluster has too many topics.
-    fn find_same_creation(
+    pub(super) fn find_same_creation(
         &self,
         id: TopicId,
         name: &TopicName,
@@ -169,14 +199,14 @@ impl Machine {
         }
     }
 
-    fn check_partitions(&self, wanted: Option<u32>) -> Result<u32, Rejection> {
+    pub(super) fn check_partitions(&self, wanted: Option<u32>) -> Result<u32, Rejection> {
         let partitions = wanted.unwrap_or(PARTITIONS_PER_TOPIC_DEFAULT);
         Self::check_partition_count(partitions)?;
         self.check_cluster_limit(partitions)?;
         Ok(partitions)
     }
 
-    fn check_partition_count(partitions: u32) -> Result<(), Rejection> {
+    pub(super) fn check_partition_count(partitions: u32) -> Result<(), Rejection> {
         if (1..=PARTITIONS_PER_TOPIC_MAX).contains(&partitions) {
             return Ok(());
         }
@@ -186,7 +216,7 @@ impl Machine {
         Err(Rejection::new(ErrorCode::InvalidPartitions, message))
     }
 
-    fn check_cluster_limit(&self, partitions: u32) -> Result<(), Rejection> {
+    pub(super) fn check_cluster_limit(&self, partitions: u32) -> Result<(), Rejection> {
         let present: usize = self.topics.values().map(|topic| topic.partitions.len()).sum();
         let available = PARTITIONS_MAX.saturating_sub(present);
         if partitions as usize > available {
@@ -233,7 +263,7 @@ impl Machine {
         candidates.into_iter().map(|broker| (broker.id, broker.rack.as_deref()))
     }
 
-    fn new_partition(&self, replicas: Vec<BrokerId>, unreachable: &[BrokerId]) -> Partition {
+    pub(super) fn new_partition(&self, replicas: Vec<BrokerId>, unreachable: &[BrokerId]) -> Partition {
         let voters: Vec<NodeId> = replicas.iter().map(|id| self.brokers[id].node()).collect();
         debug_assert_eq!(
             BTreeSet::from_iter(&replicas).len(),
@@ -253,6 +283,11 @@ impl Machine {
             leader: None,
         }
     }
+}
+
+pub(super) fn topic_name(name: &str) -> Result<TopicName, Rejection> {
+    TopicName::new(name)
+        .map_err(|invalid| Rejection::new(ErrorCode::InvalidTopic, invalid.to_string()))
 }
 
 fn creation_outcome(topic: &Topic) -> Outcome {

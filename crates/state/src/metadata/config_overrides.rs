@@ -1,0 +1,141 @@
+//! The configs that are set in one scope, and the validation of changes to them.
+
+use std::collections::BTreeMap;
+
+use tidelog_types::{ErrorCode, FeatureLevel};
+
+use super::config_key::truncate;
+use super::{ConfigKey, ConfigSpec, ConfigValue, InvalidConfig, Rejection};
+
+/// Which keys and values are valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Catalog {
+    /// Those of [`ConfigKey`].
+    Base,
+    /// Those of [`ConfigSpec`], which include the others.
+    Kafka,
+}
+
+impl Catalog {
+    pub(super) fn at(level: FeatureLevel) -> Self {
+        if level >= FeatureLevel::KAFKA { Self::Kafka } else { Self::Base }
+    }
+
+    /// Validates a change to one config. Returns the config, and the value as it is stored.
+    pub(super) fn check(
+        self,
+        name: &str,
+        text: Option<&str>,
+    ) -> Result<(&'static ConfigSpec, Option<String>), Rejection> {
+        if self == Self::Base {
+            let key = ConfigKey::from_name(name)?;
+            text.map(|text| key.parse(text)).transpose()?;
+        }
+        let spec = ConfigSpec::find(name).ok_or_else(|| unknown_config(name))?;
+        let value = |text| spec.rule.canonical(text).ok_or_else(|| invalid_value(spec, text));
+        Ok((spec, text.map(value).transpose()?))
+    }
+}
+
+/// The configs that are explicitly set in one scope: a topic or the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ConfigOverrides {
+    values: BTreeMap<ConfigKey, ConfigValue>,
+    /// The configs that have no [`ConfigKey`], by name.
+    further: BTreeMap<&'static str, String>,
+}
+
+impl ConfigOverrides {
+    /// The value of `key`, if it is set in this scope.
+    #[must_use]
+    pub fn find(&self, key: ConfigKey) -> Option<ConfigValue> {
+        self.values.get(&key).copied()
+    }
+
+    /// The configs set in this scope that have a [`ConfigKey`], sorted by name.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (ConfigKey, ConfigValue)> {
+        self.values.iter().map(|(key, value)| (*key, *value))
+    }
+
+    /// The value of any config, if it is set in this scope.
+    pub(super) fn text(&self, spec: &ConfigSpec) -> Option<String> {
+        match spec.key() {
+            Some(key) => self.find(key).map(|value| value.to_string()),
+            None => self.further.get(spec.name()).cloned(),
+        }
+    }
+
+    /// The value of a numeric config that has no [`ConfigKey`], if it is set in this scope.
+    pub(super) fn further_number(&self, name: &str) -> Option<i64> {
+        self.further.get(name)?.parse().ok()
+    }
+
+    /// The names and values of all configs set in this scope.
+    pub(super) fn texts(&self) -> BTreeMap<&'static str, String> {
+        let mut texts = self.further.clone();
+        texts.extend(self.iter().map(|(key, value)| (key.name(), value.to_string())));
+        texts
+    }
+
+    /// Whether a key or a value is valid only in [`Catalog::Kafka`].
+    pub(super) fn needs_kafka_catalog(&self) -> bool {
+        !self.further.is_empty()
+            || self.iter().any(|(key, value)| key.parse(&value.to_string()).is_err())
+    }
+
+    /// Applies (name, value) changes atomically. A value of `None` removes the override. Returns
+    /// whether anything changed.
+    pub(super) fn change<'a>(
+        &mut self,
+        catalog: Catalog,
+        changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<bool, Rejection> {
+        let mut checked = BTreeMap::new();
+        for (name, text) in changes {
+            let (spec, value) = catalog.check(name, text)?;
+            if checked.insert(name, (spec, value)).is_some() {
+                return Err(invalid_config(format!("{name} is specified more than once")));
+            }
+        }
+        let before = self.clone();
+        checked.into_values().for_each(|(spec, value)| self.set(spec, value));
+        Ok(*self != before)
+    }
+
+    fn set(&mut self, spec: &ConfigSpec, value: Option<String>) {
+        match (spec.key(), value) {
+            (Some(key), Some(text)) => {
+                self.values.insert(key, spec.rule.parse(&text).expect("the value was checked"));
+            }
+            (Some(key), None) => _ = self.values.remove(&key),
+            (None, Some(text)) => _ = self.further.insert(spec.name(), text),
+            (None, None) => _ = self.further.remove(spec.name()),
+        }
+    }
+}
+
+impl From<InvalidConfig> for Rejection {
+    fn from(invalid: InvalidConfig) -> Self {
+        invalid_config(invalid.to_string())
+    }
+}
+
+pub(super) fn invalid_config(message: String) -> Rejection {
+    Rejection::new(ErrorCode::InvalidConfig, message)
+}
+
+fn unknown_config(name: &str) -> Rejection {
+    let effective = ConfigSpec::all().iter().filter(|spec| spec.has_effect());
+    let effective: Vec<_> = effective.map(ConfigSpec::name).collect();
+    invalid_config(format!(
+        "unknown config {:?}: the supported configs are {}; Kafka's other topic configs are \
+         accepted but have no effect",
+        truncate(name),
+        effective.join(", ")
+    ))
+}
+
+fn invalid_value(spec: &ConfigSpec, text: &str) -> Rejection {
+    let (name, value, allowed) = (spec.name(), truncate(text), spec.rule.allowed());
+    invalid_config(format!("{name}={value:?} is not allowed: expected {allowed}"))
+}

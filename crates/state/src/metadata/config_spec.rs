@@ -1,0 +1,202 @@
+//! The topic configs from [`FeatureLevel::KAFKA`](tidelog_types::FeatureLevel::KAFKA) on: every key
+//! of Kafka 3 and 4, with the widest range that any of those versions accepts.
+//!
+//! Kafka's tools and frameworks set configs that mean nothing to Tidelog, and fail if one is
+//! rejected. So the metadata stores all of them, and [`ConfigSpec::has_effect`] tells them apart.
+//!
+//! This table decides which commands the state machine accepts. Adding a key or widening a range
+//! therefore needs a new feature level.
+
+use std::ops::RangeInclusive;
+
+use super::ConfigKey;
+use super::config_rule::Rule;
+
+pub(super) const TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
+pub(super) const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
+
+/// The type of a config's value, as Kafka reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConfigType {
+    /// `true` or `false`.
+    Boolean,
+    /// A word or a version.
+    String,
+    /// A 32-bit integer.
+    Int,
+    /// A 64-bit integer.
+    Long,
+    /// A ratio.
+    Double,
+    /// A comma-separated list.
+    List,
+}
+
+/// The definition of a topic config.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ConfigSpec {
+    name: &'static str,
+    /// Set for the configs that lower feature levels have too.
+    key: Option<ConfigKey>,
+    pub(super) rule: Rule,
+    has_effect: bool,
+}
+
+impl ConfigSpec {
+    /// All configs, sorted by name.
+    #[must_use]
+    pub fn all() -> &'static [Self] {
+        SPECS
+    }
+
+    /// Looks up a config by name.
+    #[must_use]
+    pub fn find(name: &str) -> Option<&'static Self> {
+        SPECS.binary_search_by_key(&name, |spec| spec.name).ok().map(|index| &SPECS[index])
+    }
+
+    /// The config's name, as in Kafka.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// The config's key, if it also exists below the feature level `kafka`.
+    #[must_use]
+    pub const fn key(&self) -> Option<ConfigKey> {
+        self.key
+    }
+
+    /// The type of the config's value.
+    #[must_use]
+    pub const fn value_type(&self) -> ConfigType {
+        match self.key {
+            Some(ConfigKey::CleanupPolicy) => ConfigType::List,
+            _ => self.rule.value_type(),
+        }
+    }
+
+    /// The built-in default.
+    #[must_use]
+    pub fn default_value(&self) -> String {
+        self.rule.default_value().to_string()
+    }
+
+    /// Whether the config changes what brokers do. Otherwise they only store and report it.
+    #[must_use]
+    pub const fn has_effect(&self) -> bool {
+        self.has_effect
+    }
+
+    const fn without_effect(self) -> Self {
+        Self { has_effect: false, ..self }
+    }
+}
+
+const INT_MAX: i64 = i32::MAX as i64;
+const LONG_MAX: i64 = i64::MAX;
+
+static SPECS: &[ConfigSpec] = &[
+    // An empty list keeps all records, as in Kafka 4.2.
+    widened(ConfigKey::CleanupPolicy, Rule::Word(&["delete", "compact", "compact,delete", ""])),
+    stored("compression.gzip.level", Rule::number(-1, -1..=9, "")),
+    stored("compression.lz4.level", Rule::number(9, 1..=17, "")),
+    widened(
+        ConfigKey::CompressionType,
+        Rule::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
+    )
+    .without_effect(),
+    stored("compression.zstd.level", Rule::number(3, -131_072..=22, "")),
+    unchanged(ConfigKey::DeleteRetentionMs),
+    unchanged(ConfigKey::Durability),
+    stored("errors.deadletterqueue.group.enable", Rule::Flag { default: false }),
+    stored("file.delete.delay.ms", Rule::number(60_000, 0..=LONG_MAX, "ms")),
+    stored("flush.messages", Rule::number(LONG_MAX, 0..=LONG_MAX, "records")),
+    stored("flush.ms", Rule::number(LONG_MAX, 0..=LONG_MAX, "ms")),
+    stored("follower.replication.throttled.replicas", Rule::Replicas),
+    stored("index.interval.bytes", Rule::number(4096, 0..=INT_MAX, "bytes")),
+    stored("leader.replication.throttled.replicas", Rule::Replicas),
+    stored("local.retention.bytes", Rule::number(-2, -2..=LONG_MAX, "bytes")),
+    stored("local.retention.ms", Rule::number(-2, -2..=LONG_MAX, "ms")),
+    unchanged(ConfigKey::MaxCompactionLagMs),
+    stored("max.decompressed.message.bytes", Rule::number(INT_MAX - 8, 1..=INT_MAX, "bytes")),
+    with_range(ConfigKey::MaxMessageBytes, 0..=INT_MAX),
+    stored("message.downconversion.enable", Rule::Flag { default: true }),
+    stored("message.format.version", Rule::Version { default: "3.0-IV1" }),
+    enforced(TIMESTAMP_AFTER_MAX_MS, Rule::number(LONG_MAX, 0..=LONG_MAX, "ms")),
+    enforced(TIMESTAMP_BEFORE_MAX_MS, Rule::number(LONG_MAX, 0..=LONG_MAX, "ms")),
+    stored("message.timestamp.difference.max.ms", Rule::number(LONG_MAX, 0..=LONG_MAX, "ms")),
+    widened(ConfigKey::MessageTimestampType, Rule::Word(&["CreateTime", "LogAppendTime"])),
+    unchanged(ConfigKey::MinCleanableDirtyRatio),
+    unchanged(ConfigKey::MinCompactionLagMs),
+    with_range(ConfigKey::MinInsyncReplicas, 1..=INT_MAX).without_effect(),
+    stored("preallocate", Rule::Flag { default: false }),
+    stored("remote.copy.lag.bytes", Rule::number(0, -1..=LONG_MAX, "bytes")),
+    stored("remote.copy.lag.ms", Rule::number(0, -1..=LONG_MAX, "ms")),
+    stored("remote.log.copy.disable", Rule::Flag { default: false }),
+    stored("remote.log.delete.on.disable", Rule::Flag { default: false }),
+    stored("remote.storage.enable", Rule::Flag { default: false }),
+    // Any negative size means no limit.
+    with_range(ConfigKey::RetentionBytes, i64::MIN..=LONG_MAX),
+    with_range(ConfigKey::RetentionMs, 0..=LONG_MAX),
+    with_range(ConfigKey::SegmentBytes, 14..=INT_MAX),
+    stored("segment.index.bytes", Rule::number(10 << 20, 0..=INT_MAX, "bytes")),
+    stored("segment.jitter.ms", Rule::number(0, 0..=LONG_MAX, "ms")),
+    unchanged(ConfigKey::SegmentMs),
+    stored("unclean.leader.election.enable", Rule::Flag { default: false }),
+];
+
+const fn enforced(name: &'static str, rule: Rule) -> ConfigSpec {
+    ConfigSpec { name, key: None, rule, has_effect: true }
+}
+
+const fn stored(name: &'static str, rule: Rule) -> ConfigSpec {
+    enforced(name, rule).without_effect()
+}
+
+const fn widened(key: ConfigKey, rule: Rule) -> ConfigSpec {
+    ConfigSpec { name: key.name(), key: Some(key), rule, has_effect: true }
+}
+
+const fn unchanged(key: ConfigKey) -> ConfigSpec {
+    widened(key, key.rule())
+}
+
+const fn with_range(key: ConfigKey, range: RangeInclusive<i64>) -> ConfigSpec {
+    let Rule::Number { default, unit, minus_one, .. } = key.rule() else {
+        panic!("only numbers have a range")
+    };
+    widened(key, Rule::Number { default, min: *range.start(), max: *range.end(), unit, minus_one })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::CONFIG_KEYS;
+
+    #[test]
+    fn configs_are_sorted_by_name_and_accept_their_defaults() {
+        assert!(SPECS.is_sorted_by(|a, b| a.name < b.name));
+        for spec in SPECS {
+            let default = spec.default_value();
+            assert_eq!(spec.rule.canonical(&default), Some(default), "{}", spec.name);
+        }
+    }
+
+    #[test]
+    fn raising_the_feature_level_keeps_every_default_and_every_valid_value() {
+        for key in CONFIG_KEYS {
+            let spec = ConfigSpec::find(key.name()).unwrap();
+            assert_eq!((spec.key, spec.rule.default_value()), (Some(key), key.default_value()));
+            let values = match key.rule() {
+                Rule::Number { min, max, .. } => vec![min.to_string(), max.to_string()],
+                Rule::Word(words) => words.iter().map(ToString::to_string).collect(),
+                _ => vec!["0".to_owned(), "1".to_owned()],
+            };
+            for value in values {
+                assert_eq!(spec.rule.parse(&value), Some(key.parse(&value).unwrap()), "{key}");
+            }
+        }
+    }
+}
