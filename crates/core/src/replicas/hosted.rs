@@ -1,7 +1,6 @@
 //! The replicas that this broker hosts.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
 use tidelog_raft::{
@@ -29,8 +28,7 @@ pub(crate) struct Replica {
     pub(crate) traffic: Traffic,
     /// The read throttle of consumers that open a reader for each request and so cannot keep one.
     pub(crate) read_pause: watch::Sender<ReadPause>,
-    batch_bytes_max: AtomicUsize,
-    needs_keys: AtomicBool,
+    batch_rules: RwLock<BatchRules>,
 }
 
 /// A topic's requirements for produced batches.
@@ -40,6 +38,12 @@ pub(crate) struct BatchRules {
     pub(crate) batch_bytes_max: usize,
     /// Whether every record must have a key, because the topic is compacted.
     pub(crate) needs_keys: bool,
+    /// Whether the leader replaces the producer's timestamps with its own time.
+    pub(crate) log_append_time: bool,
+    /// How far a timestamp may be behind the leader's clock, if there is a limit.
+    pub(crate) timestamp_before_max_ms: Option<i64>,
+    /// How far a timestamp may be ahead of the leader's clock, if there is a limit.
+    pub(crate) timestamp_after_max_ms: Option<i64>,
 }
 
 /// Whether a replica participates in its Raft group.
@@ -61,8 +65,7 @@ impl Replica {
         limits: &LimitsConfig,
         rules: BatchRules,
     ) -> Self {
-        let batch_bytes_max = AtomicUsize::new(rules.batch_bytes_max);
-        let needs_keys = AtomicBool::new(rules.needs_keys);
+        let batch_rules = RwLock::new(rules);
         let share = Budget::new(limits.in_flight_bytes_per_partition.bytes());
         let throttle = Throttle::new(limits.partition_rate_max.0);
         let (traffic, read_pause) = Default::default();
@@ -74,8 +77,7 @@ impl Replica {
             throttle,
             traffic,
             read_pause,
-            batch_bytes_max,
-            needs_keys,
+            batch_rules,
         }
     }
 
@@ -153,15 +155,11 @@ impl Replica {
 
     /// The topic's requirements for produced batches.
     pub(crate) fn batch_rules(&self) -> BatchRules {
-        BatchRules {
-            batch_bytes_max: self.batch_bytes_max.load(Ordering::Relaxed),
-            needs_keys: self.needs_keys.load(Ordering::Relaxed),
-        }
+        *self.batch_rules.read_locked()
     }
 
     pub(crate) fn set_batch_rules(&self, rules: BatchRules) {
-        self.batch_bytes_max.store(rules.batch_bytes_max, Ordering::Relaxed);
-        self.needs_keys.store(rules.needs_keys, Ordering::Relaxed);
+        *self.batch_rules.write_locked() = rules;
     }
 }
 

@@ -156,6 +156,7 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
     for (group, partition) in machine.live_partitions().filter(belongs) {
         let topic = machine.topic(group.topic).expect("a live partition is of a known topic");
         let config = machine.topic_config(group.topic).expect("a known topic has a config");
+        let timestamps = machine.timestamp_policy(group.topic).expect("a known topic has a config");
         all.push(Wanted {
             group,
             topic: topic.name.clone(),
@@ -164,6 +165,9 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
             rules: BatchRules {
                 batch_bytes_max: config.batch_bytes_max as usize,
                 needs_keys: config.compaction.is_some(),
+                log_append_time: timestamps.log_append_time,
+                timestamp_before_max_ms: timestamps.before_max_ms,
+                timestamp_after_max_ms: timestamps.after_max_ms,
             },
             bootstrap: bootstrap(partition, cluster.me),
         });

@@ -111,6 +111,21 @@ pub enum BatchError {
         /// The error message of the codec.
         reason: String,
     },
+    /// A record's timestamp is too far from the leader's clock.
+    #[error(
+        "record {index} of the batch has timestamp {timestamp}, but the topic's {config} sets the \
+         limit at {limit}"
+    )]
+    TimestampOutOfRange {
+        /// The position of the record in its batch, counted from zero.
+        index: u32,
+        /// The record's timestamp in milliseconds.
+        timestamp: i64,
+        /// The nearest valid timestamp.
+        limit: i64,
+        /// The name of the topic config that sets the limit.
+        config: &'static str,
+    },
 }
 
 impl BatchError {
@@ -128,7 +143,7 @@ impl BatchError {
             Self::Magic { .. } => ErrorCode::CorruptMessage,
             Self::TooLarge { .. } => ErrorCode::MessageTooLarge,
             Self::Codec { .. } => ErrorCode::UnsupportedCompression,
-            Self::Timestamp { .. } => ErrorCode::InvalidTimestamp,
+            Self::Timestamp { .. } | Self::TimestampOutOfRange { .. } => ErrorCode::InvalidTimestamp,
             Self::Count { .. }
             | Self::Attributes { .. }
             | Self::Producer { .. }

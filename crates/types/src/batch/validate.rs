@@ -7,6 +7,9 @@ use super::record::Walk;
 use super::{Batch, BatchError, BatchView, Codec, codec, layout};
 use crate::Timestamp;
 
+/// The timestamp of a record that has none. As in Kafka, no bound applies to it.
+const NO_TIMESTAMP: Timestamp = Timestamp(-1);
+
 /// The rules that a batch must meet to be appended to a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -17,13 +20,34 @@ pub struct Rules {
     pub decompressed_bytes_max: usize,
     /// Whether every record needs a key, as in a compacted topic.
     pub needs_keys: bool,
+    /// The time that replaces the producer's timestamps, if the topic uses `LogAppendTime`. The
+    /// bounds on timestamps don't apply then.
+    pub log_append_time: Option<Timestamp>,
+    /// The earliest valid timestamp: `message.timestamp.before.max.ms` before the leader's time.
+    pub timestamp_min: Timestamp,
+    /// The latest valid timestamp: `message.timestamp.after.max.ms` after the leader's time.
+    pub timestamp_max: Timestamp,
 }
 
 impl Rules {
-    /// Rules with these size limits, for a topic that accepts records without a key.
+    /// Rules with these size limits, for a topic that accepts any timestamp and needs no keys.
     #[must_use]
     pub const fn new(batch_bytes_max: usize, decompressed_bytes_max: usize) -> Self {
-        Self { batch_bytes_max, decompressed_bytes_max, needs_keys: false }
+        Self { batch_bytes_max, decompressed_bytes_max, needs_keys: false, log_append_time: None, timestamp_min: Timestamp(i64::MIN), timestamp_max: Timestamp(i64::MAX) }
+    }
+
+    fn check_timestamp(&self, index: u32, timestamp: Timestamp) -> Result<(), BatchError> {
+        let (limit, config) = if timestamp < self.timestamp_min {
+            (self.timestamp_min.0, "message.timestamp.before.max.ms")
+        } else if timestamp > self.timestamp_max {
+            (self.timestamp_max.0, "message.timestamp.after.max.ms")
+        } else {
+            return Ok(());
+        };
+        if timestamp == NO_TIMESTAMP || self.log_append_time.is_some() {
+            return Ok(());
+        }
+        Err(BatchError::TimestampOutOfRange { index, timestamp: timestamp.0, limit, config })
     }
 }
 
@@ -34,7 +58,8 @@ impl Rules {
 ///
 /// Searches by time trust the max timestamp in the header, and some clients leave it at -1. If it
 /// is not the largest record timestamp, the returned batch has the right value and a new CRC.
-/// Otherwise it shares the bytes of `batch`.
+/// With [`Rules::log_append_time`], it gets that time as its max timestamp, and the attribute that
+/// tells consumers to use it for every record. Otherwise it shares the bytes of `batch`.
 ///
 /// # Errors
 /// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.
@@ -49,10 +74,13 @@ pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
             validate_records(&view, &records, rules)?
         }
     };
-    if max_timestamp == view.max_timestamp() {
-        return Batch::new(batch);
-    }
+    let (attributes, max_timestamp) = match rules.log_append_time {
+        Some(now) => (view.attributes() | layout::LOG_APPEND_TIME_BIT, now),
+        None if max_timestamp == view.max_timestamp() => return Batch::new(batch),
+        None => (view.attributes(), max_timestamp),
+    };
     let mut batch = BytesMut::from(batch);
+    layout::put(&mut batch, layout::ATTRIBUTES, attributes.to_be_bytes());
     layout::put(&mut batch, layout::MAX_TIMESTAMP, max_timestamp.0.to_be_bytes());
     layout::seal(&mut batch);
     Batch::new(batch.freeze())
@@ -77,6 +105,7 @@ fn validate_records(
                 reason: "has no key, which a compacted topic requires",
             });
         }
+        rules.check_timestamp(index, record.timestamp)?;
         max_timestamp = max_timestamp.max(record.timestamp);
     }
     Ok(max_timestamp)

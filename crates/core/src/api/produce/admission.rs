@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tidelog_proto::v1::Error;
 use tidelog_types::batch::{self, Batch, BatchError, Codec, Info, Rules};
-use tidelog_types::{ErrorCode, FeatureLevel, RaftGroupId, Term};
+use tidelog_types::{ErrorCode, FeatureLevel, RaftGroupId, Term, Timestamp};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -46,7 +46,7 @@ impl Reserved {
         deadline: Instant,
     ) -> Result<Self, Error> {
         let (replica, leadership) = cluster.serving(group)?;
-        let rules = rules(replica.batch_rules());
+        let rules = rules(session, replica.batch_rules());
         if batch.len() > rules.batch_bytes_max {
             let (bytes, bytes_max) = (batch.len(), rules.batch_bytes_max);
             return Err(invalid_batch(BatchError::TooLarge { bytes, bytes_max }));
@@ -131,7 +131,8 @@ impl Reserved {
 
 /// Limits the decompressed size to what compaction can handle, or for other topics to what a
 /// consumer with default settings can handle.
-fn rules(BatchRules { batch_bytes_max, needs_keys }: BatchRules) -> Rules {
+fn rules(session: &Session, topic: BatchRules) -> Rules {
+    let BatchRules { batch_bytes_max, needs_keys, .. } = topic;
     let decompressed_bytes_max = if needs_keys {
         limits::COMPACTED_DECOMPRESSED_BYTES_MAX
     } else {
@@ -139,6 +140,15 @@ fn rules(BatchRules { batch_bytes_max, needs_keys }: BatchRules) -> Rules {
     };
     let mut rules = Rules::new(batch_bytes_max, decompressed_bytes_max);
     rules.needs_keys = needs_keys;
+    // Most topics have no timestamp rules, so read the clock only when one needs it.
+    let now = || session.core.env.node.clock.now();
+    rules.log_append_time = topic.log_append_time.then(now);
+    if let Some(ms) = topic.timestamp_before_max_ms {
+        rules.timestamp_min = Timestamp(now().0.saturating_sub(ms));
+    }
+    if let Some(ms) = topic.timestamp_after_max_ms {
+        rules.timestamp_max = Timestamp(now().0.saturating_add(ms));
+    }
     rules
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use prost::Message;
 use tidelog_proto::v1;
-use tidelog_state::metadata::{Broker, ConfigScope, ConfigSource, Machine, Topic};
+use tidelog_state::metadata::{Broker, ConfigScope, ConfigSource, Machine, ScopedConfig, Topic};
 
 use super::{BROKERS, CLUSTER, Put, TOPICS};
 
@@ -31,7 +31,7 @@ pub(super) fn changes(before: &Arc<Machine>, after: &Arc<Machine>) -> Vec<Put> {
         changes.push((broker_key(broker), None));
     }
     // Every topic's row includes the cluster defaults, so a change to them rewrites all topics.
-    let configs = |machine: &Machine| machine.describe_configs(ConfigScope::Cluster);
+    let configs = |machine: &Machine| machine.scoped_configs(ConfigScope::Cluster);
     let all = configs(before) != configs(after);
     let same = |topic: &&Topic| !all && before.topic_by_name(topic.name.as_str()) == Some(*topic);
     // Hide internal topics, which clients cannot read.
@@ -69,18 +69,22 @@ fn joining(machine: &Machine, partition: &tidelog_state::metadata::Partition) ->
     target.filter(|node| !partition.voters.contains(node)).map(|node| node.broker.0).collect()
 }
 
-/// The effective configs of a topic or of the cluster, with their sources.
+/// The effective configs of a topic or of the cluster, with their sources. The configs that exist
+/// for compatibility with Kafka are listed only if they are set.
 pub(crate) fn describe_configs(machine: &Machine, scope: ConfigScope) -> Vec<v1::ConfigEntry> {
-    let config = |entry: &tidelog_state::metadata::ConfigEntry| v1::ConfigEntry {
-        name: entry.key.name().to_owned(),
-        value: entry.value.to_string(),
-        source: match entry.source {
+    let config = |config: &ScopedConfig| v1::ConfigEntry {
+        name: config.spec.name().to_owned(),
+        value: config.value(),
+        source: match config.source() {
             ConfigSource::Default => v1::ConfigSource::Default.into(),
             ConfigSource::Cluster => v1::ConfigSource::Cluster.into(),
             ConfigSource::Topic => v1::ConfigSource::Topic.into(),
         },
     };
-    machine.describe_configs(scope).iter().flatten().map(config).collect()
+    let is_listed = |config: &&ScopedConfig| {
+        config.spec.key().is_some() || config.source() != ConfigSource::Default
+    };
+    machine.scoped_configs(scope).iter().flatten().filter(is_listed).map(config).collect()
 }
 
 fn describe_topic(machine: &Machine, topic: &Topic) -> v1::TopicDescription {
