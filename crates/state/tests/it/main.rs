@@ -10,6 +10,7 @@ mod golden;
 mod group_model;
 mod group_rules;
 mod group_scripts;
+mod kafka_topics;
 mod metadata_scripts;
 mod model;
 mod partition_scripts;

@@ -99,3 +99,46 @@ fn a_compacted_topic_needs_every_key() {
         assert!(error.to_string().contains("record 40"), "{codec}: {error}");
     }
 }
+
+#[test]
+fn log_append_time_replaces_the_timestamp_of_every_record() {
+    let mut rules = RULES;
+    rules.log_append_time = Some(Timestamp(5_000));
+    // The bounds apply only to the producer's timestamps.
+    rules.timestamp_min = Timestamp(4_000);
+    for codec in codecs() {
+        let valid = batch::validate(compressed(&samples(), codec), &rules).unwrap();
+        batch::verify_crc(valid.as_bytes()).unwrap();
+        assert_eq!(valid.view().timestamp_type(), batch::TimestampType::LogAppend);
+        assert_eq!((valid.info().max_timestamp, valid.info().codec), (Timestamp(5_000), codec));
+        let times: Vec<_> =
+            valid.records(1 << 20).unwrap().map(|record| record.unwrap().timestamp).collect();
+        assert_eq!(times, [Timestamp(5_000); 50], "{codec}");
+    }
+}
+
+fn bounded(min: i64, max: i64) -> Rules {
+    let mut rules = RULES;
+    (rules.timestamp_min, rules.timestamp_max) = (Timestamp(min), Timestamp(max));
+    rules
+}
+
+#[test]
+fn one_timestamp_outside_the_inclusive_bounds_rejects_the_batch() {
+    for codec in codecs() {
+        let sent = compressed(&samples(), codec);
+        assert_eq!(batch::validate(sent.clone(), &bounded(100, 900)).unwrap().as_bytes(), &sent);
+        assert_eq!(refusal(sent.clone(), &bounded(101, 900)), ErrorCode::InvalidTimestamp);
+        assert_eq!(
+            batch::validate(sent, &bounded(100, 899)).unwrap_err().to_string(),
+            "record 20 of the batch has timestamp 900, but the topic's \
+             message.timestamp.after.max.ms sets the limit at 899"
+        );
+    }
+}
+
+#[test]
+fn a_record_without_a_timestamp_passes_any_bounds() {
+    let untimed = [Sample { timestamp: -1, ..Sample::new("k", "v") }];
+    batch::validate(build(&untimed, Codec::None, None), &bounded(100, 900)).unwrap();
+}
