@@ -72,6 +72,7 @@ mod peer;
 mod replicas;
 mod session;
 
+pub use api::admin;
 pub use api::fetch::{Fetched, READ_BYTES_MIN, Reader, Start};
 pub use api::lookup::{Found, Lookup};
 pub use api::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef};

@@ -4,6 +4,7 @@
 //! A call is authorized on the broker where it enters, for everything that it names, and before it
 //! reveals whether any of that exists.
 
+pub mod admin;
 mod calls;
 pub(crate) mod cluster;
 pub(crate) mod fetch;

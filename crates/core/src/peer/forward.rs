@@ -56,6 +56,8 @@ rpcs! {
     DeleteGroupRequest -> DeleteGroupResponse, "GroupService/DeleteGroup";
     ClusterHealthRequest -> ClusterHealthResponse, "AdminService/ClusterHealth";
     DescribeReplicasRequest -> DescribeReplicasResponse, "AdminService/DescribeReplicas";
+    DescribePartitionRaftRequest -> DescribePartitionRaftResponse, "AdminService/DescribePartitionRaft";
+    TransferLeaderRequest -> TransferLeaderResponse, "AdminService/TransferLeader";
     CanStopRequest -> CanStopResponse, "AdminService/CanStop", |_| true;
     CommandRequest -> CommandResponse, "ControllerService/Command";
 }

@@ -5,7 +5,7 @@ mod features;
 pub(crate) mod health;
 mod moves;
 mod outages;
-mod partitions;
+pub(super) mod partitions;
 pub(super) mod rebalance;
 mod recover;
 mod settings;

@@ -97,6 +97,10 @@ impl Session {
         requested: &TopicPartition,
     ) -> Result<PartitionRaft, Error> {
         self.authorize(Operation::Describe, Resource::Topic(&requested.topic))?;
+        // Between brokers, an empty topic name stands for the metadata Raft group.
+        if requested.topic.is_empty() && !self.may_forward() {
+            return Ok(describe_metadata_raft(cluster));
+        }
         let group = cluster.find_fresh(&requested.topic, requested.partition, "").await?;
         let replica = cluster.hosted.find(group).ok_or_else(|| cluster.not_leader(group))?;
         let partition = match &replica.state {
@@ -111,22 +115,12 @@ impl Session {
                 });
             }
         };
-        let status = partition.raft_status();
+        let raft = describe_status(cluster, partition.raft_status());
         let progress = partition.watch_watermarks().borrow().progress;
-        let index = |at: tidelog_types::LogPosition| at.index.0;
         Ok(PartitionRaft {
-            broker_id: self.core.config.broker().0,
-            leads: status.leadership.role == Role::Leader,
-            leader_id: status.leadership.leader.map(|leader| leader.broker.0),
-            term: status.leadership.term.0,
-            last_log_index: status.last.map(index),
-            committed_index: status.committed.map(index),
-            applied_index: status.applied.map(index),
-            purged_index: status.purged.map(index),
             log_start: progress.log_start.to_wire(),
             high_watermark: progress.high_watermark.to_wire(),
-            replicas: members(cluster, &status),
-            quarantined: status.stopped.unwrap_or_default(),
+            ..raft
         })
     }
 
@@ -158,6 +152,28 @@ impl Session {
             stepped_out: report.stepped_out,
             left: report.left,
         })
+    }
+}
+
+/// Describes this broker's replica of the metadata Raft group, which has no offsets.
+pub(crate) fn describe_metadata_raft(cluster: &Cluster) -> PartitionRaft {
+    describe_status(cluster, cluster.metadata.raft_status())
+}
+
+fn describe_status(cluster: &Cluster, status: RaftStatus) -> PartitionRaft {
+    let index = |at: tidelog_types::LogPosition| at.index.0;
+    PartitionRaft {
+        broker_id: cluster.me.broker.0,
+        leads: status.leadership.role == Role::Leader,
+        leader_id: status.leadership.leader.map(|leader| leader.broker.0),
+        term: status.leadership.term.0,
+        last_log_index: status.last.map(index),
+        committed_index: status.committed.map(index),
+        applied_index: status.applied.map(index),
+        purged_index: status.purged.map(index),
+        replicas: members(cluster, &status),
+        quarantined: status.stopped.unwrap_or_default(),
+        ..PartitionRaft::default()
     }
 }
 

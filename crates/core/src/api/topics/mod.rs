@@ -149,14 +149,7 @@ impl Session {
         // The topic may have been deleted and re-created, so stale metadata would give the old id.
         cluster.catch_up(deadline).await?;
         let topic = cluster.find_fresh(name, 0, "").await?.topic;
-        match cluster.propose(&Command::DeleteTopic { topic }, deadline).await {
-            // An earlier attempt of this call deleted the topic, but its response was lost.
-            Err(error) if error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition) => {}
-            Err(error) => return Err(error),
-            Ok(_) => {}
-        }
-        info!(topic = name, id = %topic, "deleted a topic");
-        Ok(())
+        propose_deletion(cluster, name, topic, deadline).await
     }
 
     pub(crate) async fn handle_alter_configs(
@@ -196,6 +189,18 @@ impl Session {
         info!(topic = requested.topic, configs, "changed topic configs");
         Ok(())
     }
+}
+
+/// Deletes a topic that was just looked up, on behalf of a caller who is authorized to.
+pub(super) async fn propose_deletion(cluster: &Cluster, name: &str, topic: TopicId, deadline: Instant) -> Result<(), Error> {
+        match cluster.propose(&Command::DeleteTopic { topic }, deadline).await {
+            // An earlier attempt of this call deleted the topic, but its response was lost.
+            Err(error) if error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition) => {}
+            Err(error) => return Err(error),
+            Ok(_) => {}
+        }
+        info!(topic = name, id = %topic, "deleted a topic");
+        Ok(())
 }
 
 /// Converts the config changes of a request.

@@ -1,0 +1,192 @@
+//! Reads configs, replica assignments and this broker's settings.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_state::metadata::{Machine, Partition, REPLICATION_FACTOR_DEFAULT_MAX, ScopedConfig};
+use tidelog_types::{BrokerId, ErrorCode, PartitionId, RaftGroupId};
+use tracing::debug;
+
+use super::{Admin, Response, config_scope, find_topic};
+use crate::auth::{Operation, Resource};
+use crate::cluster::Cluster;
+use crate::{Error, Session};
+
+/// One state of the metadata. Every method authorizes the caller first.
+#[derive(Debug)]
+pub struct AdminView {
+    session: Session,
+    cluster: Arc<Cluster>,
+    machine: Arc<Machine>,
+    live: BTreeSet<BrokerId>,
+    /// Why the metadata may be stale.
+    refresh_error: Option<Error>,
+}
+
+/// The replicas of a partition, and the progress of its reassignment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PartitionInfo {
+    /// The assigned brokers. The first is the preferred leader.
+    pub replicas: Vec<BrokerId>,
+    /// The brokers that vote, as last reported by the leader.
+    pub voters: Vec<BrokerId>,
+    /// The assigned brokers that don't vote yet.
+    pub adding: Vec<BrokerId>,
+    /// The brokers that are no longer assigned, but that the Raft group may still need.
+    pub removing: Vec<BrokerId>,
+    /// The leader, if it is alive.
+    pub leader: Option<BrokerId>,
+    /// The preferred leader, if it is alive and votes.
+    pub electable_preferred_leader: Option<BrokerId>,
+}
+
+/// The settings of the responding broker.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BrokerInfo {
+    /// The broker's id.
+    pub id: BrokerId,
+    /// The broker's rack.
+    pub rack: Option<String>,
+    /// The advertised address of the caller's listener.
+    pub address: Option<String>,
+    /// The absolute path of the data directory.
+    pub data_dir: PathBuf,
+    /// The free space on the data directory's disk, if it has been measured.
+    pub free_bytes: Option<u64>,
+    /// The maximum number of client connections.
+    pub connections_max: u32,
+    /// Whether a Kafka client creates a topic by asking for its metadata.
+    pub auto_create_topics: bool,
+    /// The partition count of a topic that a Kafka client creates without one.
+    pub default_partitions: u32,
+    /// The replication factor of a topic that is created without one.
+    pub default_replication_factor: u32,
+    /// How long a new classic group waits for more members.
+    pub group_initial_rebalance_delay: Duration,
+    /// The session timeout of members of KIP-848 groups.
+    pub group_session_timeout: Duration,
+}
+
+impl Admin {
+    /// Returns the latest metadata, so that a client reads the changes that it made through another
+    /// broker. If the controller is unavailable, returns this broker's copy.
+    #[inline(never)]
+    pub fn view(&self) -> Response<'_, AdminView> {
+        Box::pin(async move {
+            let cluster = self.session.core.cluster()?;
+            let refresh_error = cluster.refresh().await.err();
+            if let Some(err) = &refresh_error {
+                debug!(%err, "serving an admin request from metadata that may be stale");
+            }
+            let (machine, live) = (cluster.machine(), cluster.live_brokers());
+            Ok(AdminView { session: self.session.clone(), cluster, machine, live, refresh_error })
+        })
+    }
+}
+
+impl AdminView {
+    /// Every config of a topic, or the cluster-wide defaults if `topic` is `None`.
+    ///
+    /// # Errors
+    /// If the caller is not authorized or the topic doesn't exist.
+    pub fn configs(&self, topic: Option<&str>) -> Result<Vec<ScopedConfig>, Error> {
+        let resource = topic.map_or(Resource::Cluster, Resource::Topic);
+        self.session.authorize(Operation::Describe, resource)?;
+        let scope = config_scope(&self.machine, topic).map_err(|error| self.unless_stale(error))?;
+        Ok(self.machine.scoped_configs(scope).unwrap_or_default())
+    }
+
+    /// The names and partition counts of the topics that the caller may describe, sorted by name.
+    pub fn topics(&self) -> impl Iterator<Item = (&str, u32)> {
+        let public = self.machine.live_topics().filter(|topic| !topic.id.is_internal());
+        public
+            .map(|topic| (topic.name.as_str(), topic.partitions.len() as u32))
+            .filter(|(name, _)| self.session.may_describe(Resource::Topic(name)))
+    }
+
+    /// Describes a partition.
+    ///
+    /// # Errors
+    /// If the caller is not authorized or the partition doesn't exist.
+    pub fn partition(&self, topic: &str, number: i32) -> Result<PartitionInfo, Error> {
+        self.session.authorize(Operation::Describe, Resource::Topic(topic))?;
+        let found = find_topic(&self.machine, topic).map_err(|error| self.unless_stale(error))?;
+        let Some(partition) = usize::try_from(number).ok().and_then(|n| found.partitions.get(n))
+        else {
+            let count = found.partitions.len();
+            let message =
+                format!("partition {number} does not exist: topic {topic} has {count} partitions");
+            return Err(self.unless_stale(Error::new(ErrorCode::UnknownTopicOrPartition, message)));
+        };
+        Ok(self.describe(RaftGroupId::new(found.id, PartitionId(number as u32)), partition))
+    }
+
+    /// The settings of this broker.
+    ///
+    /// # Errors
+    /// If the caller is not authorized.
+    pub fn broker(&self) -> Result<BrokerInfo, Error> {
+        self.session.authorize(Operation::Describe, Resource::Cluster)?;
+        let (config, kafka) = (&self.session.core.config, &self.session.core.kafka);
+        let (id, brokers) = (self.cluster.me.broker, self.machine.eligible_brokers().count());
+        Ok(BrokerInfo {
+            id,
+            rack: config.rack.clone(),
+            address: self.cluster.address(id, self.session.listener()),
+            data_dir: std::path::absolute(&config.data_dir).unwrap_or(config.data_dir.clone()),
+            free_bytes: self.cluster.node.free_bytes(),
+            connections_max: config.limits.connections,
+            auto_create_topics: kafka.auto_create_topics,
+            default_partitions: kafka.default_partitions,
+            default_replication_factor: REPLICATION_FACTOR_DEFAULT_MAX.min(brokers as u32),
+            group_initial_rebalance_delay: kafka.group_initial_rebalance_delay.0,
+            group_session_timeout: kafka.group_session_timeout.0,
+        })
+    }
+
+    /// The topic, partition and log size in bytes of each replica on this broker.
+    ///
+    /// # Errors
+    /// If the caller is not authorized.
+    pub fn replica_sizes(&self) -> Result<Vec<(String, u32, u64)>, Error> {
+        self.session.authorize(Operation::Describe, Resource::Cluster)?;
+        let hosted = self.cluster.hosted.all().into_iter();
+        let public = hosted.filter(|replica| !replica.group.topic.is_internal());
+        Ok(public.map(|it| (it.topic.to_string(), it.group.partition.0, it.log_bytes())).collect())
+    }
+
+    fn describe(&self, group: RaftGroupId, partition: &Partition) -> PartitionInfo {
+        let replicas = partition.replicas.clone();
+        let mut voters: Vec<_> = partition.voters.iter().map(|node| node.broker).collect();
+        voters.dedup();
+        let preferred = self.machine.target_nodes(partition).first().copied();
+        let preferred = preferred.filter(|node| partition.voters.contains(node));
+        let leader = self.cluster.leader_of(group).map(|(leader, _)| leader.broker);
+        let is_live = |id: &BrokerId| self.live.contains(id);
+        PartitionInfo {
+            adding: replicas.iter().copied().filter(|id| !voters.contains(id)).collect(),
+            removing: partition.brokers().into_iter().filter(|id| !replicas.contains(id)).collect(),
+            leader: leader.filter(is_live),
+            electable_preferred_leader: preferred.map(|node| node.broker).filter(is_live),
+            replicas,
+            voters,
+        }
+    }
+
+    /// Stale metadata cannot show that something doesn't exist.
+    fn unless_stale(&self, not_found: Error) -> Error {
+        self.refresh_error.clone().unwrap_or(not_found)
+    }
+}
+
+impl PartitionInfo {
+    /// Whether replicas are being added or removed.
+    #[must_use]
+    pub fn is_reassigning(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+}
