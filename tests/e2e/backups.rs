@@ -337,6 +337,28 @@ async fn compacted_topics_and_extreme_records_survive_a_pipe() {
     assert_eq!(imported["records"], 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_keeps_timestamps_that_the_topic_would_replace_or_reject() {
+    let mut stage = Stage::with(1, |_| ()).await;
+    stage.start_all().await;
+    let (shell, client) = (Shell::new(&stage), stage.client().await);
+    shell.run(&format!("topic create {TOPIC} -p {PARTITIONS}")).succeeded();
+    write(&client).await;
+    let before = read_all(&client, TOPIC).await;
+    let file = stage.dir().join("old").display().to_string();
+    let (kind, limit) = ("message.timestamp.type", "message.timestamp.before.max.ms");
+    shell.run(&format!("topic config {TOPIC} --set {kind}=LogAppendTime")).succeeded();
+    shell.run(&format!("topic export {TOPIC} --to {file}")).succeeded();
+    // The copy inherits a limit that the file doesn't mention.
+    shell.run(&format!("topic defaults --set {limit}=1h -y")).succeeded();
+
+    shell.run(&format!("topic import {file} --into copy")).succeeded();
+    same(&before, &read_all(&client, "copy").await);
+    let configs = shell.run("topic config copy").succeeded().stdout;
+    assert!(configs.contains(&format!("{kind}\tLogAppendTime\ttopic\n")), "{configs}");
+    assert!(configs.contains(&format!("{limit}\t3600000\tcluster\n")), "{configs}");
+}
+
 /// Enough records that the import can be interrupted.
 const MANY: usize = 120_000;
 

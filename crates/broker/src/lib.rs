@@ -30,6 +30,8 @@ pub mod logging;
 pub use broker::{Broker, Builder, ListenerAddress};
 #[cfg(tidelog_faults)]
 pub use tidelog_core::faults;
+#[doc(hidden)]
+pub use tidelog_core::admin::ConfigSpec;
 pub use tidelog_core::{
     BoundNetwork, Config, Endpoint, Environment, Format, FormationError, Identity, IdentityError,
     Listener, ListenerName, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap, Pair, Put,

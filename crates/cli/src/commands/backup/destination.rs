@@ -13,13 +13,21 @@ use crate::terminal::Failure;
 
 /// Config overrides for the duration of an import. They keep retention and compaction from deleting
 /// records before verification. They also admit records that were compressed or written under a
-/// higher size limit, and keyless records from before the topic was compacted. The topic's real
-/// configs are applied at the end.
-const IMPORT_OVERRIDES: [(&str, &str); 4] = [
+/// higher size limit, and keyless records from before the topic was compacted, and they keep the
+/// records' timestamps. The topic's real configs are applied at the end.
+const IMPORT_OVERRIDES: [(&str, &str); 5] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
     ("max.message.bytes", "16777216"),
+    ("message.timestamp.type", "CreateTime"),
+];
+
+/// Overrides that admit records of any age. Older clusters reject these configs, so an import sets
+/// one only if the topic would otherwise have a limit.
+const UNBOUNDED_TIMESTAMPS: [(&str, &str); 2] = [
+    ("message.timestamp.after.max.ms", "9223372036854775807"),
+    ("message.timestamp.before.max.ms", "9223372036854775807"),
 ];
 
 /// Checks that the import can proceed. Returns the number of records that an interrupted import left
@@ -103,8 +111,12 @@ pub(super) fn not_resumable(name: &TopicName, why: &str) -> Failure {
 /// Creates the topic with the temporary config overrides.
 pub(super) async fn create(import: &Import<'_>) -> Result<(), Failure> {
     let Import { client, topic: name, .. } = *import;
-    let new = new_topic(import);
-    let new = IMPORT_OVERRIDES.iter().fold(new, |new, (key, value)| new.config(*key, *value));
+    // A broker that cannot report its defaults is too old to bound timestamps.
+    let defaults = client.admin().topic_defaults().await.unwrap_or_default();
+    let is_set = |key: &str| {
+        import.contents.head.configs.contains_key(key) || defaults.iter().any(|it| it.name == key)
+    };
+    let new = overrides(is_set).fold(new_topic(import), |new, (key, value)| new.config(key, value));
     for (_, created) in client.admin().create_topics([new]).await? {
         let advice = format!(
             "check whether the topic exists before retrying: tidelog topic describe {name}"
@@ -119,8 +131,19 @@ pub(super) async fn complete(import: &Import<'_>) -> Result<(), Failure> {
     let Import { client, contents, topic: name, .. } = *import;
     let configs = accepted(&contents.head.configs);
     let own = |key: &str| configs.get(key).cloned();
-    let changes = IMPORT_OVERRIDES.map(|(key, _)| (key.to_owned(), own(key)));
+    let mut current = Vec::new();
+    for (_, described) in client.admin().describe_topics([name.clone()]).await? {
+        current = described?.configs;
+    }
+    let is_set = |key: &str| current.iter().any(|config| config.name == key);
+    let changes: Vec<_> = overrides(is_set).map(|(key, _)| (key.to_owned(), own(key))).collect();
     Ok(client.admin().alter_configs(name, changes).await?)
+}
+
+/// The temporary overrides of a topic. `is_set` tells whether the topic has or inherits a config.
+fn overrides(is_set: impl Fn(&str) -> bool) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let bounds = UNBOUNDED_TIMESTAMPS.into_iter().filter(move |(key, _)| is_set(key));
+    IMPORT_OVERRIDES.into_iter().chain(bounds)
 }
 
 fn new_topic(import: &Import<'_>) -> NewTopic {

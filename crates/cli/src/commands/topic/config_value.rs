@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use tidelog_broker::ConfigSpec;
+
 use super::units::convert_units;
 use crate::terminal::{Color, warn};
-
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// Returns a value in the spelling that brokers report, so that equivalent values compare equal.
 /// A value that isn't understood is returned as it is, for the broker to reject.
@@ -30,11 +30,30 @@ fn sorted_list(value: &str) -> String {
     Vec::from_iter(items).join(",")
 }
 
-/// Prints a warning if one of the configs being set has no effect.
+/// Whether brokers only store and report a config, for compatibility with Kafka.
+pub(super) fn has_no_effect(key: &str) -> bool {
+    ConfigSpec::find(key).is_some_and(|spec| !spec.has_effect())
+}
+
+/// Prints a warning for each config being set that has no effect.
 pub(crate) fn warn_if_ignored<'a>(color: Color, keys: impl IntoIterator<Item = &'a String>) {
-    if keys.into_iter().any(|key| key == MIN_INSYNC_REPLICAS) {
-        let reason = "a write is always acknowledged by a majority of the replicas";
-        warn(color, &format!("{MIN_INSYNC_REPLICAS} has no effect: {reason}"));
+    let ignored: BTreeSet<_> = keys.into_iter().filter(|key| has_no_effect(key)).collect();
+    for key in ignored {
+        warn(color, &format!("{key} has no effect: {}", why_ignored(key)));
+    }
+}
+
+fn why_ignored(key: &str) -> &'static str {
+    match key.split('.').next() {
+        _ if key == "min.insync.replicas" => {
+            "a write is always acknowledged by a majority of the replicas"
+        }
+        Some("compression") => "brokers store batches as the producer compressed them",
+        Some("flush") => "the config durability decides when records are synced",
+        Some("leader" | "follower") => "the broker's replicas.move_rate_max throttles moves",
+        Some("local" | "remote") => "there is no tiered storage",
+        Some("unclean") => "only a replica that has all acknowledged records can become the leader",
+        _ => "it is stored only for compatibility with Kafka",
     }
 }
 

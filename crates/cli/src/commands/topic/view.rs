@@ -3,6 +3,7 @@
 use serde::Serialize;
 use tidelog_types::Timestamp;
 
+use super::config_value::has_no_effect;
 use crate::terminal::{Column, Page, Zone, ids, or_dash, plural};
 
 /// A topic with its partitions and configuration.
@@ -52,7 +53,7 @@ const PARTITION_COLUMNS: &[Column] = &[
 ];
 
 const CONFIG_COLUMNS: &[Column] =
-    &[Column::text("KEY"), Column::text("VALUE"), Column::text("SOURCE")];
+    &[Column::text("KEY"), Column::text("VALUE"), Column::text("SOURCE"), Column::text("NOTE")];
 
 impl TopicView {
     /// Appends the topic's description to `page`.
@@ -132,19 +133,39 @@ impl PartitionView {
 }
 
 impl ConfigView {
-    fn cells(&self) -> Vec<String> {
-        vec![self.key.clone(), self.value.clone(), self.source.to_owned()]
+    /// Whether a user has set the config although it has no effect.
+    fn is_ignored(&self) -> bool {
+        self.source != "default" && has_no_effect(&self.key)
+    }
+
+    fn cells(&self, has_notes: bool) -> Vec<String> {
+        let mut cells = vec![self.key.clone(), self.value.clone(), self.source.to_owned()];
+        cells.extend(has_notes.then(|| or_dash(self.is_ignored().then_some("no effect"))));
+        cells
     }
 }
 
-/// Appends a table of configs to `page`.
+/// Appends a table of configs to `page`. It has the column of notes only if a config needs one.
 pub(super) fn config_table(page: Page, configs: &[ConfigView]) -> Page {
-    page.table(CONFIG_COLUMNS, configs.iter().map(ConfigView::cells))
+    let has_notes = configs.iter().any(ConfigView::is_ignored);
+    let columns = if has_notes { CONFIG_COLUMNS } else { &CONFIG_COLUMNS[..3] };
+    page.table(columns, configs.iter().map(|config| config.cells(has_notes)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_config_without_effect_is_marked_once_it_is_set() {
+        let note = |key: &str, source| {
+            ConfigView { key: key.to_owned(), value: "1".to_owned(), source }.cells(true).remove(3)
+        };
+        assert_eq!(note("flush.ms", "topic"), "no effect");
+        assert_eq!(note("min.insync.replicas", "cluster"), "no effect");
+        assert_eq!(note("min.insync.replicas", "default"), "-");
+        assert_eq!(note("retention.ms", "topic"), "-");
+    }
 
     #[test]
     fn unknown_values_are_shown_as_dashes() {
