@@ -8,6 +8,7 @@ mod cluster;
 mod connections;
 mod groups;
 mod grpc;
+mod kafka_admin;
 mod life;
 mod limits;
 mod metrics;

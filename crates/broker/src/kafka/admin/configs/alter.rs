@@ -1,0 +1,180 @@
+//! `AlterConfigs`, which replaces all configs of a resource, and `IncrementalAlterConfigs`
+//! (KIP-339), which changes those that it names.
+
+use std::collections::BTreeSet;
+
+use tidelog_core::admin::{Admin, ConfigChanges, ConfigType, ScopedConfig};
+use tidelog_core::{Error, invalid};
+use tidelog_kafka::messages::{alter_configs as replacing, incremental_alter_configs as incremental};
+use tidelog_types::ErrorCode;
+
+use super::Resource;
+use super::broker_names::{broker_name, topic_name};
+use super::spelling::{items, join, normalize};
+use crate::kafka::Context;
+use crate::kafka::admin::failure::{Failure, fields};
+use crate::kafka::admin::{TIMEOUT_MS_DEFAULT, distinct};
+
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+/// The broker configs that `kafka-reassign-partitions --throttle` sets. They are accepted and
+/// discarded, so that the tool works: `replicas.move_rate_max` throttles reassignments instead.
+const THROTTLE_RATES: [&str; 3] = [
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
+/// An operation on one config.
+#[derive(Clone, Copy, Debug)]
+struct Edit<'a> {
+    name: &'a str,
+    operation: i8,
+    value: Option<&'a str>,
+}
+
+/// What happens to the overrides that a request doesn't name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unnamed {
+    Keep,
+    Remove,
+}
+
+pub(in crate::kafka) async fn alter_configs(
+    cx: &Context,
+    request: replacing::AlterConfigsRequest,
+) -> replacing::AlterConfigsResponse {
+    let admin = cx.session.admin(TIMEOUT_MS_DEFAULT).validate_only(request.validate_only);
+    let resources = distinct(request.resources, |it| (it.resource_type, it.resource_name.clone()));
+    let mut responses = Vec::new();
+    for (resource, is_repeated) in resources {
+        let replacing::AlterConfigsResource { resource_type, resource_name, configs } = resource;
+        let edits: Vec<_> = configs.iter()
+            .map(|it| Edit { name: &it.name, operation: SET, value: it.value.as_deref() })
+            .collect();
+        let result = match is_repeated {
+            true => Err(Failure::repeated()),
+            false => alter(&admin, resource_type, &resource_name, &edits, Unnamed::Remove).await,
+        };
+        let (error_code, error_message) = fields(&result);
+        responses.push(replacing::AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name });
+    }
+    replacing::AlterConfigsResponse { responses, ..Default::default() }
+}
+
+pub(in crate::kafka) async fn incremental_alter_configs(
+    cx: &Context,
+    request: incremental::IncrementalAlterConfigsRequest,
+) -> incremental::IncrementalAlterConfigsResponse {
+    let admin = cx.session.admin(TIMEOUT_MS_DEFAULT).validate_only(request.validate_only);
+    let resources = distinct(request.resources, |it| (it.resource_type, it.resource_name.clone()));
+    let mut responses = Vec::new();
+    for (resource, is_repeated) in resources {
+        let incremental::AlterConfigsResource { resource_type, resource_name, configs } = resource;
+        let edits: Vec<_> = configs.iter()
+            .map(|it| Edit { name: &it.name, operation: it.config_operation, value: it.value.as_deref() })
+            .collect();
+        let result = match is_repeated {
+            true => Err(Failure::repeated()),
+            false => alter(&admin, resource_type, &resource_name, &edits, Unnamed::Keep).await,
+        };
+        let (error_code, error_message) = fields(&result);
+        responses.push(incremental::AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name });
+    }
+    incremental::IncrementalAlterConfigsResponse { responses, ..Default::default() }
+}
+
+async fn alter(
+    admin: &Admin,
+    resource_type: i8,
+    resource_name: &str,
+    edits: &[Edit<'_>],
+    unnamed: Unnamed,
+) -> Result<(), Failure> {
+    let resource = Resource::parse(resource_type, resource_name)?;
+    let mut names = BTreeSet::new();
+    if let Some(Edit { name, .. }) = edits.iter().find(|edit| !names.insert(edit.name)) {
+        return Err(Failure::invalid_request(format!("{name} is specified more than once")));
+    }
+    let edit = |current: &[ScopedConfig]| changes(resource, current, edits, unnamed);
+    Ok(admin.change_configs(resource.topic(), &edit).await?)
+}
+
+/// Converts the edits of a resource to changes of topic configs, or of their defaults.
+fn changes(
+    resource: Resource<'_>,
+    current: &[ScopedConfig],
+    edits: &[Edit<'_>],
+    unnamed: Unnamed,
+) -> Result<ConfigChanges, Error> {
+    let mut changes = ConfigChanges::new();
+    for edit in edits {
+        let name = match resource {
+            Resource::Topic(_) => Some(edit.name),
+            Resource::DefaultBroker => topic_name(edit.name),
+            Resource::Broker(_) => None,
+        };
+        match (name, current.iter().find(|config| Some(config.spec.name()) == name)) {
+            (Some(name), Some(config)) => changes.push((name.to_owned(), new_value(config, edit)?)),
+            // As in Kafka, deleting a config that doesn't exist succeeds. MirrorMaker deletes every
+            // config that the source topic doesn't set, whatever the source's version.
+            _ if edit.operation == DELETE => {}
+            // The metadata rejects the name, and lists the valid ones.
+            (Some(name), None) => return Ok(vec![(name.to_owned(), Some(String::new()))]),
+            (None, _) if THROTTLE_RATES.contains(&edit.name) => {}
+            (None, _) => return Err(read_only(edit.name)),
+        }
+    }
+    if unnamed == Unnamed::Remove {
+        let set = current.iter().filter(|it| is_set_on(resource, it)).map(|it| it.spec.name());
+        let stale: Vec<_> = set.filter(|name| changes.iter().all(|it| it.0 != *name)).collect();
+        changes.extend(stale.into_iter().map(|name| (name.to_owned(), None)));
+    }
+    Ok(changes)
+}
+
+/// Whether a Kafka client sees the config as an override of this resource.
+fn is_set_on(resource: Resource<'_>, config: &ScopedConfig) -> bool {
+    match resource {
+        Resource::Topic(_) => config.topic.is_some(),
+        Resource::DefaultBroker => {
+            config.cluster.is_some() && broker_name(config.spec.name()).is_some()
+        }
+        Resource::Broker(_) => false,
+    }
+}
+
+/// The value after an edit, or `None` if the edit removes the override.
+fn new_value(config: &ScopedConfig, edit: &Edit<'_>) -> Result<Option<String>, Error> {
+    let Edit { name, operation, value } = *edit;
+    let (current, is_list) = (config.value(), config.spec.value_type() == ConfigType::List);
+    Ok(Some(match (operation, value) {
+        (DELETE, _) => return Ok(None),
+        (SET | APPEND | SUBTRACT, None) => return Err(invalid(format!("{name} has no value"))),
+        (SET, Some(value)) => normalize(config.spec.name(), value),
+        (APPEND | SUBTRACT, _) if !is_list => {
+            let message = format!("cannot append to or subtract from {name}, which is not a list");
+            return Err(Error::new(ErrorCode::InvalidConfig, message));
+        }
+        (APPEND, Some(value)) => join(items(&current).chain(items(value))),
+        (SUBTRACT, Some(value)) => {
+            let mut kept: BTreeSet<_> = items(&current).collect();
+            items(value).for_each(|item| _ = kept.remove(item));
+            join(items(&current).filter(|item| kept.contains(item)))
+        }
+        _ => return Err(invalid(format!("unknown operation {operation} on {name}"))),
+    }))
+}
+
+fn read_only(name: &str) -> Error {
+    invalid(match topic_name(name) {
+        Some(_) => format!("{name} cannot differ between brokers: set it on the default broker"),
+        None => format!(
+            "broker config {name:.100} cannot be changed while the broker runs: only the defaults \
+             of topic configs can"
+        ),
+    })
+}

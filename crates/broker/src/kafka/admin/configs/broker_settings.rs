@@ -1,0 +1,46 @@
+//! The read-only broker configs that Kafka's tools and frameworks look up.
+
+use tidelog_core::admin::{BrokerInfo, ConfigType};
+
+use super::{DEFAULT_CONFIG, STATIC_BROKER_CONFIG};
+
+/// A Kafka broker config, with the value that describes this broker.
+pub(super) struct Setting {
+    pub(super) name: &'static str,
+    pub(super) value_type: ConfigType,
+    pub(super) value: Option<String>,
+    pub(super) source: i8,
+}
+
+pub(super) fn settings(broker: &BrokerInfo) -> Vec<Setting> {
+    use ConfigType::{Boolean, Int, List, String};
+    let optional =
+        |name, value_type, value| Setting { name, value_type, value, source: STATIC_BROKER_CONFIG };
+    let set = |name, value_type, value: &dyn ToString| optional(name, value_type, Some(value.to_string()));
+    let fixed = |name, value_type, value: &dyn ToString| Setting {
+        source: DEFAULT_CONFIG,
+        ..set(name, value_type, value)
+    };
+    let listener = broker.address.as_ref().map(|address| format!("PLAINTEXT://{address}"));
+    let rebalance_delay = broker.group_initial_rebalance_delay.as_millis();
+    vec![
+        optional("advertised.listeners", List, listener),
+        set("auto.create.topics.enable", Boolean, &broker.auto_create_topics),
+        fixed("auto.leader.rebalance.enable", Boolean, &true),
+        set("broker.id", Int, &broker.id),
+        optional("broker.rack", String, broker.rack.clone()),
+        set("default.replication.factor", Int, &broker.default_replication_factor),
+        fixed("delete.topic.enable", Boolean, &true),
+        set("group.consumer.session.timeout.ms", Int, &broker.group_session_timeout.as_millis()),
+        set("group.initial.rebalance.delay.ms", Int, &rebalance_delay),
+        fixed("log.cleaner.enable", Boolean, &true),
+        set("log.dirs", List, &broker.data_dir.display()),
+        // The built-in defaults, which `log.retention.ms` and `log.roll.ms` override.
+        fixed("log.retention.hours", Int, &168),
+        fixed("log.roll.hours", Int, &168),
+        set("max.connections", Int, &broker.connections_max),
+        set("node.id", Int, &broker.id),
+        set("num.partitions", Int, &broker.default_partitions),
+        fixed("process.roles", List, &"broker,controller"),
+    ]
+}

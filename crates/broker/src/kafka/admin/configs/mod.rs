@@ -1,0 +1,71 @@
+//! `DescribeConfigs`, `AlterConfigs` and `IncrementalAlterConfigs`.
+//!
+//! | Kafka resource | In Tidelog |
+//! |---|---|
+//! | topic | the topic's configs |
+//! | broker `""` (the default for all brokers) | the cluster-wide topic defaults |
+//! | one broker | those defaults and the broker's settings, which are read-only |
+//!
+//! Kafka gives most topic configs another name at the broker level: see `broker_names`.
+
+mod alter;
+mod broker_names;
+mod broker_settings;
+mod describe;
+mod spelling;
+
+use tidelog_core::admin::ConfigSource;
+use tidelog_types::BrokerId;
+
+pub(in crate::kafka) use self::alter::{alter_configs, incremental_alter_configs};
+pub(in crate::kafka) use self::describe::describe_configs;
+pub(super) use self::spelling::normalize;
+use super::failure::Failure;
+
+/// Kafka's ids for the sources of a value.
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
+const STATIC_BROKER_CONFIG: i8 = 4;
+const DEFAULT_CONFIG: i8 = 5;
+
+/// Something that has configs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Resource<'a> {
+    Topic(&'a str),
+    DefaultBroker,
+    Broker(BrokerId),
+}
+
+impl<'a> Resource<'a> {
+    fn parse(resource_type: i8, name: &'a str) -> Result<Self, Failure> {
+        const TOPIC: i8 = 2;
+        const BROKER: i8 = 4;
+        match (resource_type, name) {
+            (TOPIC, _) => Ok(Self::Topic(name)),
+            (BROKER, "") => Ok(Self::DefaultBroker),
+            // Accept one spelling of each id, so that a request cannot repeat a broker.
+            (BROKER, _) => match name.parse::<u32>() {
+                Ok(id) if id.to_string() == name => Ok(Self::Broker(BrokerId(id))),
+                _ => Err(Failure::invalid_request(format!("{name:?} is not a broker id"))),
+            },
+            _ => Err(Failure::invalid_request(format!(
+                "resource type {resource_type} is not supported: only topics and brokers have configs"
+            ))),
+        }
+    }
+
+    fn topic(self) -> Option<&'a str> {
+        match self {
+            Self::Topic(name) => Some(name),
+            Self::DefaultBroker | Self::Broker(_) => None,
+        }
+    }
+}
+
+pub(super) const fn source_id(source: ConfigSource) -> i8 {
+    match source {
+        ConfigSource::Topic => DYNAMIC_TOPIC_CONFIG,
+        ConfigSource::Cluster => DYNAMIC_DEFAULT_BROKER_CONFIG,
+        ConfigSource::Default => DEFAULT_CONFIG,
+    }
+}

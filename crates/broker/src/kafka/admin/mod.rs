@@ -1,0 +1,97 @@
+//! Kafka's admin APIs: topics, configs, record deletion, reassignments, elections and the quorum.
+//!
+//! Kafka clients send most of these requests to the controller. Every Tidelog broker names itself
+//! as the controller and accepts them: see [`tidelog_core::admin`].
+//!
+//! A request has any number of items, and each gets its own result. An item that is repeated gets
+//! only one, so that repetition cannot inflate a response.
+
+mod configs;
+mod elections;
+mod failure;
+mod log_dirs;
+mod quorum;
+mod reassignments;
+mod records;
+mod topics;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tidelog_core::admin::{AdminView, REPLICATION_FACTOR_MAX};
+use tidelog_kafka::code;
+use tidelog_types::BrokerId;
+
+pub(super) use self::configs::{alter_configs, describe_configs, incremental_alter_configs};
+pub(super) use self::elections::elect_leaders;
+use self::failure::Failure;
+pub(super) use self::log_dirs::describe_log_dirs;
+pub(super) use self::quorum::describe_quorum;
+pub(super) use self::reassignments::{alter_partition_reassignments, list_partition_reassignments};
+pub(super) use self::records::delete_records;
+pub(super) use self::topics::{create_partitions, create_topics, delete_topics};
+
+/// The timeout of requests that have none. It is below the 30 s that Kafka clients wait by default.
+const TIMEOUT_MS_DEFAULT: i32 = 25_000;
+
+/// Partition numbers by topic name.
+type Partitions = BTreeMap<String, BTreeSet<i32>>;
+
+/// Keeps the first item with each key, in request order, and tells whether the key was repeated.
+fn distinct<T, K: Ord>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
+    let mut positions = BTreeMap::new();
+    let mut kept: Vec<(T, bool)> = Vec::new();
+    for item in items {
+        let position = *positions.entry(key(&item)).or_insert(kept.len());
+        match kept.get_mut(position) {
+            Some((_, is_repeated)) => *is_repeated = true,
+            None => kept.push((item, false)),
+        }
+    }
+    kept
+}
+
+/// Merges the partitions that a request lists.
+fn merge(topics: impl IntoIterator<Item = (String, Vec<i32>)>) -> Partitions {
+    let mut merged = Partitions::new();
+    for (topic, partitions) in topics {
+        merged.entry(topic).or_default().extend(partitions);
+    }
+    merged
+}
+
+/// All partitions that the caller may describe.
+fn all_partitions(view: &AdminView) -> Partitions {
+    view.topics().map(|(name, count)| (name.to_owned(), (0..count as i32).collect())).collect()
+}
+
+/// Converts the replicas that a client assigns to a partition.
+fn replicas(ids: &[i32]) -> Result<Vec<BrokerId>, Failure> {
+    let invalid = |message| Failure::new(code::INVALID_REPLICA_ASSIGNMENT, message);
+    if !(1..=REPLICATION_FACTOR_MAX as usize).contains(&ids.len()) {
+        let (max, count) = (REPLICATION_FACTOR_MAX, ids.len());
+        return Err(invalid(format!("a partition must have 1 to {max} replicas, not {count}")));
+    }
+    let broker = |id: &i32| {
+        u32::try_from(*id).map(BrokerId).map_err(|_| invalid(format!("{id} is not a broker id")))
+    };
+    ids.iter().map(broker).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_item_is_kept_once_at_its_first_position() {
+        let kept = distinct(vec![("b", 1), ("a", 2), ("b", 3)], |item| item.0);
+        assert_eq!(kept, [(("b", 1), true), (("a", 2), false)]);
+    }
+
+    #[test]
+    fn replicas_must_be_broker_ids_within_the_replication_limit() {
+        assert_eq!(replicas(&[2, 0]), Ok(vec![BrokerId(2), BrokerId(0)]));
+        for ids in [&[][..], &[1, -1], &[1; 16]] {
+            assert_eq!(replicas(ids).unwrap_err().code, code::INVALID_REPLICA_ASSIGNMENT);
+        }
+    }
+}

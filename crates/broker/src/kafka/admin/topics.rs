@@ -1,0 +1,178 @@
+//! `CreateTopics`, `CreatePartitions` and `DeleteTopics`.
+
+use std::collections::BTreeMap;
+
+use tidelog_core::admin::{Admin, Placement, TopicInfo};
+use tidelog_kafka::messages::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
+    CreatePartitionsTopicResult,
+};
+use tidelog_kafka::messages::create_topics::{
+    CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
+    CreateTopicsResponse,
+};
+use tidelog_kafka::messages::delete_topics::{
+    DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
+};
+use tidelog_kafka::{Uuid, code};
+use tidelog_types::TopicId;
+use tracing::debug;
+
+use super::configs::{normalize, source_id};
+use super::failure::{Failure, fields};
+use super::{distinct, replicas};
+use crate::kafka::Context;
+
+/// The partition count or replication factor that selects the default.
+const DEFAULT: i32 = -1;
+
+pub(in crate::kafka) async fn create_topics(
+    cx: &Context,
+    request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
+    let admin = cx.session.admin(request.timeout_ms).validate_only(request.validate_only);
+    let (mut topics, mut created) = (Vec::new(), Vec::new());
+    for (topic, is_repeated) in distinct(request.topics, |topic| topic.name.clone()) {
+        let result = match is_repeated {
+            true => Err(Failure::repeated()),
+            false => create_topic(&admin, &topic).await,
+        };
+        created.extend(result.is_ok().then(|| topic.name.clone()));
+        topics.push(creation_result(topic.name, result));
+    }
+    wait_for_leaders(&admin, &created).await;
+    CreateTopicsResponse { topics, ..Default::default() }
+}
+
+async fn create_topic(admin: &Admin, topic: &CreatableTopic) -> Result<TopicInfo, Failure> {
+    // As in Kafka, the last value of a repeated config wins.
+    let mut configs = BTreeMap::new();
+    for config in &topic.configs {
+        let name = &config.name;
+        let no_value = || Failure::invalid_config(format!("config {name} has no value"));
+        configs.insert(name.clone(), normalize(name, config.value.as_ref().ok_or_else(no_value)?));
+    }
+    Ok(admin.create_topic(&topic.name, placement(topic)?, configs.into_iter().collect()).await?)
+}
+
+fn placement(topic: &CreatableTopic) -> Result<Placement, Failure> {
+    let (partitions, factor) = (topic.num_partitions, i32::from(topic.replication_factor));
+    if topic.assignments.is_empty() {
+        return Ok(Placement::Automatic {
+            partitions: count(partitions, code::INVALID_PARTITIONS, "partition count")?,
+            replication_factor: count(factor, code::INVALID_REPLICATION_FACTOR, "replication factor")?,
+        });
+    }
+    if (partitions, factor) != (DEFAULT, DEFAULT) {
+        return Err(Failure::invalid_request(
+            "with a replica assignment, the partition count and the replication factor must be -1",
+        ));
+    }
+    let mut sorted: Vec<_> = topic.assignments.iter().collect();
+    sorted.sort_by_key(|assignment| assignment.partition_index);
+    if !sorted.iter().zip(0..).all(|(assignment, index)| assignment.partition_index == index) {
+        let message = "the assigned partitions must be numbered consecutively from 0";
+        return Err(Failure::new(code::INVALID_REPLICA_ASSIGNMENT, message));
+    }
+    let assignments = sorted.iter().map(|assignment| replicas(&assignment.broker_ids));
+    assignments.collect::<Result<_, _>>().map(Placement::Assigned)
+}
+
+fn count(value: i32, code: i16, what: &str) -> Result<Option<u32>, Failure> {
+    match value {
+        DEFAULT => Ok(None),
+        1.. => Ok(Some(value.unsigned_abs())),
+        _ => Err(Failure::new(
+            code,
+            format!("the {what} must be positive, or -1 for the default, not {value}"),
+        )),
+    }
+}
+
+fn creation_result(name: String, result: Result<TopicInfo, Failure>) -> CreatableTopicResult {
+    let (error_code, error_message) = fields(&result);
+    let outcome = CreatableTopicResult { name, error_code, error_message, ..Default::default() };
+    let Ok(topic) = result else { return outcome };
+    let configs = topic.configs.iter().map(|config| CreatableTopicConfigs {
+        name: config.spec.name().to_owned(),
+        value: Some(config.value()),
+        config_source: source_id(config.source()),
+        ..Default::default()
+    });
+    CreatableTopicResult {
+        topic_id: topic.id.map(|id| Uuid(id.0)).unwrap_or_default(),
+        num_partitions: topic.partitions as i32,
+        replication_factor: topic.replication_factor as i16,
+        configs: Some(configs.collect()),
+        ..outcome
+    }
+}
+
+pub(in crate::kafka) async fn create_partitions(
+    cx: &Context,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
+    let admin = cx.session.admin(request.timeout_ms).validate_only(request.validate_only);
+    let (mut results, mut grown) = (Vec::new(), Vec::new());
+    for (topic, is_repeated) in distinct(request.topics, |topic| topic.name.clone()) {
+        let result = match is_repeated {
+            true => Err(Failure::repeated()),
+            false => add_partitions(&admin, &topic).await,
+        };
+        grown.extend(result.is_ok().then(|| topic.name.clone()));
+        let (error_code, error_message) = fields(&result);
+        results.push(CreatePartitionsTopicResult { name: topic.name, error_code, error_message });
+    }
+    wait_for_leaders(&admin, &grown).await;
+    CreatePartitionsResponse { results, ..Default::default() }
+}
+
+async fn add_partitions(admin: &Admin, topic: &CreatePartitionsTopic) -> Result<(), Failure> {
+    // Some clients send an empty list instead of null.
+    let listed = topic.assignments.as_ref().filter(|listed| !listed.is_empty());
+    let assignments = listed
+        .map(|listed| listed.iter().map(|one| replicas(&one.broker_ids)).collect())
+        .transpose()?;
+    let partitions = u32::try_from(topic.count).unwrap_or(0);
+    Ok(admin.add_partitions(&topic.name, partitions, assignments).await?)
+}
+
+/// Lets a client produce as soon as it has the response. The partitions exist with or without a
+/// leader, so a timeout is not an error.
+async fn wait_for_leaders(admin: &Admin, topics: &[String]) {
+    if let Err(err) = admin.wait_for_leaders(topics).await {
+        debug!(%err, "responding before all new partitions have a leader");
+    }
+}
+
+pub(in crate::kafka) async fn delete_topics(
+    cx: &Context,
+    request: DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
+    let admin = cx.session.admin(request.timeout_ms);
+    // Versions below 6 have only names.
+    let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
+    let topics = request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name));
+    let mut responses = Vec::new();
+    for (mut topic, is_repeated) in distinct(topics.collect(), |it| (it.name.clone(), it.topic_id.0))
+    {
+        let result = match is_repeated {
+            true => Err(Failure::repeated()),
+            false => delete_topic(&admin, &mut topic).await,
+        };
+        let (error_code, error_message) = fields(&result);
+        let DeleteTopicState { name, topic_id } = topic;
+        responses.push(DeletableTopicResult { name, topic_id, error_code, error_message });
+    }
+    DeleteTopicsResponse { responses, ..Default::default() }
+}
+
+/// Deletes a topic by name or by id, and fills in the other of the two.
+async fn delete_topic(admin: &Admin, topic: &mut DeleteTopicState) -> Result<(), Failure> {
+    match (&topic.name, topic.topic_id.0) {
+        (Some(name), 0) => topic.topic_id = Uuid(admin.delete_topic(name).await?.0),
+        (None, id @ 1..) => topic.name = Some(admin.delete_topic_by_id(TopicId(id)).await?),
+        _ => return Err(Failure::invalid_request("specify either the topic's name or its id")),
+    }
+    Ok(())
+}
