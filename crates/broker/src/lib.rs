@@ -28,10 +28,10 @@ mod listener;
 pub mod logging;
 
 pub use broker::{Broker, Builder, ListenerAddress};
-#[cfg(tidelog_faults)]
-pub use tidelog_core::faults;
 #[doc(hidden)]
 pub use tidelog_core::admin::ConfigSpec;
+#[cfg(tidelog_faults)]
+pub use tidelog_core::faults;
 pub use tidelog_core::{
     BoundNetwork, Config, Endpoint, Environment, Format, FormationError, Identity, IdentityError,
     Listener, ListenerName, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap, Pair, Put,

@@ -65,7 +65,12 @@ impl Kafka {
         self.call(1, request).await.topics.iter().map(|topic| topic.error_code).collect()
     }
 
-    async fn configs(&self, broker: u32, kind: i8, name: &str) -> Vec<DescribeConfigsResourceResult> {
+    async fn configs(
+        &self,
+        broker: u32,
+        kind: i8,
+        name: &str,
+    ) -> Vec<DescribeConfigsResourceResult> {
         let resource = DescribeConfigsResource {
             resource_type: kind,
             resource_name: name.to_owned(),
@@ -190,14 +195,17 @@ async fn each_new_topic_gets_its_own_result() {
 async fn a_topic_is_deleted_by_name_or_by_id() {
     let kafka = Kafka::start(1).await;
     let topics = vec![topic("a", &[]), topic("b", &[])];
-    let created = kafka.call(1, messages::CreateTopicsRequest { topics, ..Default::default() }).await;
+    let created =
+        kafka.call(1, messages::CreateTopicsRequest { topics, ..Default::default() }).await;
     let named = |name: &str| delete_topics::DeleteTopicState {
         name: Some(name.to_owned()),
         topic_id: Uuid(0),
     };
     let with_id = |topic_id| delete_topics::DeleteTopicState { name: None, topic_id };
-    let topics = vec![named("a"), with_id(created.topics[1].topic_id), named("c"), with_id(Uuid(1))];
-    let deleted = kafka.call(1, messages::DeleteTopicsRequest { topics, ..Default::default() }).await;
+    let topics =
+        vec![named("a"), with_id(created.topics[1].topic_id), named("c"), with_id(Uuid(1))];
+    let deleted =
+        kafka.call(1, messages::DeleteTopicsRequest { topics, ..Default::default() }).await;
     let results: Vec<_> =
         deleted.responses.iter().map(|it| (it.name.as_deref(), it.error_code)).collect();
     let (no_name, no_id) = (code::UNKNOWN_TOPIC_OR_PARTITION, code::UNKNOWN_TOPIC_ID);
@@ -217,7 +225,10 @@ async fn configs_are_described_with_their_source_synonyms_and_type() {
         .map(|it| (it.name.as_str(), it.value.as_deref().unwrap(), it.source))
         .collect();
     let inherited = "log.retention.ms";
-    assert_eq!(synonyms, [("retention.ms", "5", 1), (inherited, "7", 3), (inherited, "604800000", 5)]);
+    assert_eq!(
+        synonyms,
+        [("retention.ms", "5", 1), (inherited, "7", 3), (inherited, "604800000", 5)]
+    );
     assert!(configs.iter().any(|it| it.name == "segment.index.bytes" && it.config_source == 5));
 
     let defaults = kafka.configs(1, BROKER, "").await;
@@ -275,7 +286,8 @@ async fn records_are_deleted_only_up_to_the_end_and_not_from_a_compacted_topic()
     ] {
         let partitions = vec![delete_records::DeleteRecordsPartition { partition_index, offset }];
         let topics = vec![delete_records::DeleteRecordsTopic { name: name.to_owned(), partitions }];
-        let response = kafka.call(1, messages::DeleteRecordsRequest { topics, timeout_ms: 0 }).await;
+        let response =
+            kafka.call(1, messages::DeleteRecordsRequest { topics, timeout_ms: 0 }).await;
         let result = &response.topics[0].partitions[0];
         assert_eq!((result.error_code, result.low_watermark), expected, "{name} {offset}");
     }
@@ -316,9 +328,12 @@ async fn any_broker_elects_the_preferred_leader_and_describes_the_quorum() {
     let kafka = Kafka::start(3).await;
     assert_eq!(kafka.create(vec![assigned("orders", &[&[1, 2]])]).await, [0]);
     assert_eq!(kafka.reassign(&[Some(&[2, 1])]).await, [0]);
-    let partitions = elect_leaders::TopicPartitions { topic: "orders".to_owned(), partitions: vec![0] };
-    let request =
-        messages::ElectLeadersRequest { topic_partitions: Some(vec![partitions]), ..Default::default() };
+    let partitions =
+        elect_leaders::TopicPartitions { topic: "orders".to_owned(), partitions: vec![0] };
+    let request = messages::ElectLeadersRequest {
+        topic_partitions: Some(vec![partitions]),
+        ..Default::default()
+    };
     let elect = async || {
         let response = kafka.call(3, request.clone()).await;
         response.replica_election_results[0].partition_result[0].error_code
@@ -333,7 +348,8 @@ async fn any_broker_elects_the_preferred_leader_and_describes_the_quorum() {
         partitions: vec![describe_quorum::PartitionData { partition_index: 0 }],
     }];
     for broker in 1..=3 {
-        let response = kafka.call(broker, messages::DescribeQuorumRequest { topics: topics.clone() }).await;
+        let response =
+            kafka.call(broker, messages::DescribeQuorumRequest { topics: topics.clone() }).await;
         let quorum = &response.topics[0].partitions[0];
         assert_eq!((quorum.current_voters.len(), response.nodes.len()), (3, 3));
         let leader = quorum.current_voters.iter().find(|it| it.replica_id == quorum.leader_id);

@@ -69,16 +69,7 @@ impl Replica {
         let share = Budget::new(limits.in_flight_bytes_per_partition.bytes());
         let throttle = Throttle::new(limits.partition_rate_max.0);
         let (traffic, read_pause) = Default::default();
-        Self {
-            group,
-            topic,
-            state,
-            share,
-            throttle,
-            traffic,
-            read_pause,
-            batch_rules,
-        }
+        Self { group, topic, state, share, throttle, traffic, read_pause, batch_rules }
     }
 
     /// The partition, or `None` for a coordinator or a quarantined replica.

@@ -11,7 +11,8 @@ use super::config::resolve;
 use super::config_key::truncate;
 use super::config_overrides::{Catalog, invalid_config};
 use super::{
-    AssignmentTarget, Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue, Machine, Rejection,
+    AssignmentTarget, Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue,
+    Machine, Rejection,
 };
 
 impl Machine {
@@ -26,7 +27,9 @@ impl Machine {
     pub fn admit(&self, command: &Command) -> Result<(), Rejection> {
         match command {
             Command::CreateTopic { configs, .. }
-            | Command::CreateAssigned { target: AssignmentTarget::NewTopic { configs, .. }, .. } => {
+            | Command::CreateAssigned {
+                target: AssignmentTarget::NewTopic { configs, .. }, ..
+            } => {
                 let pairs = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
                 self.admit_topic_configs(&ConfigOverrides::default(), pairs)
             }

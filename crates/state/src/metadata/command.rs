@@ -440,7 +440,9 @@ fn write_target(writer: &mut Writer, target: &AssignmentTarget) {
 
 fn read_target(reader: &mut Reader<'_>) -> Result<AssignmentTarget, DecodeError> {
     match reader.u8()? {
-        0 => Ok(AssignmentTarget::NewTopic { name: reader.text()?, configs: read_configs(reader)? }),
+        0 => {
+            Ok(AssignmentTarget::NewTopic { name: reader.text()?, configs: read_configs(reader)? })
+        }
         1 => Ok(AssignmentTarget::ExistingTopic { first_partition: reader.u32()? }),
         _ => Err(reader.malformed()),
     }

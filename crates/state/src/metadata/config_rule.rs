@@ -133,7 +133,8 @@ fn is_version(text: &str) -> bool {
 }
 
 fn is_replica(text: &str) -> bool {
-    text.split_once(':').is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
+    text.split_once(':')
+        .is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
 }
 
 fn is_number(text: &str) -> bool {

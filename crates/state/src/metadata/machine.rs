@@ -10,9 +10,9 @@ use tidelog_types::{
 use super::config::resolve;
 use super::config_overrides::Catalog;
 use super::{
-    AssignmentTarget, ScopedConfig, TimestampPolicy, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry, ConfigOverrides,
-    ConfigScope, Leader, LeaderReport, Outcome, Partition, PartitionState,
-    Rejection, Reply, Topic, TopicConfig, TopicState,
+    AssignmentTarget, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry,
+    ConfigOverrides, ConfigScope, Leader, LeaderReport, Outcome, Partition, PartitionState,
+    Rejection, Reply, ScopedConfig, TimestampPolicy, Topic, TopicConfig, TopicState,
 };
 use crate::DecodeError;
 

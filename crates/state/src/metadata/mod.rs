@@ -72,7 +72,10 @@ pub use broker::{
     LISTENERS_MAX, RACK_BYTES_MAX,
 };
 pub use change::Change;
-pub use command::{AssignmentTarget, Command, ConfigChange, ConfigScope, LeaderReport, MembersReport, PartitionMove};
+pub use command::{
+    AssignmentTarget, Command, ConfigChange, ConfigScope, LeaderReport, MembersReport,
+    PartitionMove,
+};
 pub use config::{ConfigEntry, ConfigSource, ScopedConfig, TimestampPolicy, TopicConfig};
 pub use config_key::{CONFIG_KEYS, ConfigKey, ConfigValue, InvalidConfig};
 pub use config_overrides::ConfigOverrides;

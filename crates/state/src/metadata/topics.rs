@@ -263,7 +263,11 @@ impl Machine {
         candidates.into_iter().map(|broker| (broker.id, broker.rack.as_deref()))
     }
 
-    pub(super) fn new_partition(&self, replicas: Vec<BrokerId>, unreachable: &[BrokerId]) -> Partition {
+    pub(super) fn new_partition(
+        &self,
+        replicas: Vec<BrokerId>,
+        unreachable: &[BrokerId],
+    ) -> Partition {
         let voters: Vec<NodeId> = replicas.iter().map(|id| self.brokers[id].node()).collect();
         debug_assert_eq!(
             BTreeSet::from_iter(&replicas).len(),

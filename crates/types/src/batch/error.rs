@@ -143,7 +143,9 @@ impl BatchError {
             Self::Magic { .. } => ErrorCode::CorruptMessage,
             Self::TooLarge { .. } => ErrorCode::MessageTooLarge,
             Self::Codec { .. } => ErrorCode::UnsupportedCompression,
-            Self::Timestamp { .. } | Self::TimestampOutOfRange { .. } => ErrorCode::InvalidTimestamp,
+            Self::Timestamp { .. } | Self::TimestampOutOfRange { .. } => {
+                ErrorCode::InvalidTimestamp
+            }
             Self::Count { .. }
             | Self::Attributes { .. }
             | Self::Producer { .. }

@@ -33,7 +33,14 @@ impl Rules {
     /// Rules with these size limits, for a topic that accepts any timestamp and needs no keys.
     #[must_use]
     pub const fn new(batch_bytes_max: usize, decompressed_bytes_max: usize) -> Self {
-        Self { batch_bytes_max, decompressed_bytes_max, needs_keys: false, log_append_time: None, timestamp_min: Timestamp(i64::MIN), timestamp_max: Timestamp(i64::MAX) }
+        Self {
+            batch_bytes_max,
+            decompressed_bytes_max,
+            needs_keys: false,
+            log_append_time: None,
+            timestamp_min: Timestamp(i64::MIN),
+            timestamp_max: Timestamp(i64::MAX),
+        }
     }
 
     fn check_timestamp(&self, index: u32, timestamp: Timestamp) -> Result<(), BatchError> {

@@ -35,7 +35,8 @@ async fn describe_data_dir(
     let mut topics: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for (topic, partition, bytes) in view.replica_sizes()? {
         let (partition_index, partition_size) = (partition as i32, bytes as i64);
-        let lists = |all: &Partitions| all.get(&topic).is_some_and(|it| it.contains(&partition_index));
+        let lists =
+            |all: &Partitions| all.get(&topic).is_some_and(|it| it.contains(&partition_index));
         if requested.is_none_or(lists) {
             let replica =
                 DescribeLogDirsPartition { partition_index, partition_size, ..Default::default() };

@@ -22,7 +22,11 @@ pub(in crate::kafka) async fn describe_quorum(
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
     describe(cx, &request).await.unwrap_or_else(|Failure { code, message }| {
-        DescribeQuorumResponse { error_code: code, error_message: Some(message), ..Default::default() }
+        DescribeQuorumResponse {
+            error_code: code,
+            error_message: Some(message),
+            ..Default::default()
+        }
     })
 }
 

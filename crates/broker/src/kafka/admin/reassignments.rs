@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use tidelog_core::Session;
 use tidelog_core::admin::{Admin, AdminView, PartitionInfo};
 use tidelog_core::limits::ADMIN_PARTITIONS_MAX;
-use tidelog_core::Session;
 use tidelog_kafka::code;
 use tidelog_kafka::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -36,7 +36,11 @@ pub(in crate::kafka) async fn alter_partition_reassignments(
         Ok(view) => view,
         Err(error) => {
             let (error_code, error_message) = (errors::code(&error), Some(error.message));
-            return AlterPartitionReassignmentsResponse { error_code, error_message, ..Default::default() };
+            return AlterPartitionReassignmentsResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            };
         }
     };
     let mut requested: BTreeMap<String, Targets> = BTreeMap::new();
@@ -125,7 +129,11 @@ pub(in crate::kafka) async fn list_partition_reassignments(
         Ok(view) => view,
         Err(error) => {
             let (error_code, error_message) = (errors::code(&error), Some(error.message));
-            return ListPartitionReassignmentsResponse { error_code, error_message, ..Default::default() };
+            return ListPartitionReassignmentsResponse {
+                error_code,
+                error_message,
+                ..Default::default()
+            };
         }
     };
     let requested = match request.topics {
@@ -141,7 +149,10 @@ pub(in crate::kafka) async fn list_partition_reassignments(
     ListPartitionReassignmentsResponse { topics: topics.collect(), ..Default::default() }
 }
 
-fn ongoing(partition_index: i32, partition: &PartitionInfo) -> Option<OngoingPartitionReassignment> {
+fn ongoing(
+    partition_index: i32,
+    partition: &PartitionInfo,
+) -> Option<OngoingPartitionReassignment> {
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.0 as i32).collect::<Vec<_>>();
     partition.is_reassigning().then(|| OngoingPartitionReassignment {
         partition_index,

@@ -60,7 +60,11 @@ fn placement(topic: &CreatableTopic) -> Result<Placement, Failure> {
     if topic.assignments.is_empty() {
         return Ok(Placement::Automatic {
             partitions: count(partitions, code::INVALID_PARTITIONS, "partition count")?,
-            replication_factor: count(factor, code::INVALID_REPLICATION_FACTOR, "replication factor")?,
+            replication_factor: count(
+                factor,
+                code::INVALID_REPLICATION_FACTOR,
+                "replication factor",
+            )?,
         });
     }
     if (partitions, factor) != (DEFAULT, DEFAULT) {
@@ -154,7 +158,8 @@ pub(in crate::kafka) async fn delete_topics(
     let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
     let topics = request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name));
     let mut responses = Vec::new();
-    for (mut topic, is_repeated) in distinct(topics.collect(), |it| (it.name.clone(), it.topic_id.0))
+    for (mut topic, is_repeated) in
+        distinct(topics.collect(), |it| (it.name.clone(), it.topic_id.0))
     {
         let result = match is_repeated {
             true => Err(Failure::repeated()),

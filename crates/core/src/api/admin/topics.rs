@@ -206,7 +206,8 @@ impl Admin {
             };
             // The usual error would reveal the topic's name.
             self.session.authorize(Operation::Delete, Resource::Topic(&name)).map_err(|_| {
-                let message = format!("not authorized: Delete permission on topic {id} is required");
+                let message =
+                    format!("not authorized: Delete permission on topic {id} is required");
                 Error::new(ErrorCode::TopicAuthorizationFailed, message)
             })?;
             propose_deletion(&cluster, &name, id, self.deadline).await?;

@@ -192,15 +192,20 @@ impl Session {
 }
 
 /// Deletes a topic that was just looked up, on behalf of a caller who is authorized to.
-pub(super) async fn propose_deletion(cluster: &Cluster, name: &str, topic: TopicId, deadline: Instant) -> Result<(), Error> {
-        match cluster.propose(&Command::DeleteTopic { topic }, deadline).await {
-            // An earlier attempt of this call deleted the topic, but its response was lost.
-            Err(error) if error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition) => {}
-            Err(error) => return Err(error),
-            Ok(_) => {}
-        }
-        info!(topic = name, id = %topic, "deleted a topic");
-        Ok(())
+pub(super) async fn propose_deletion(
+    cluster: &Cluster,
+    name: &str,
+    topic: TopicId,
+    deadline: Instant,
+) -> Result<(), Error> {
+    match cluster.propose(&Command::DeleteTopic { topic }, deadline).await {
+        // An earlier attempt of this call deleted the topic, but its response was lost.
+        Err(error) if error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition) => {}
+        Err(error) => return Err(error),
+        Ok(_) => {}
+    }
+    info!(topic = name, id = %topic, "deleted a topic");
+    Ok(())
 }
 
 /// Converts the config changes of a request.

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use tidelog_core::admin::{Admin, ConfigChanges, ConfigType, ScopedConfig};
 use tidelog_core::{Error, invalid};
-use tidelog_kafka::messages::{alter_configs as replacing, incremental_alter_configs as incremental};
+use tidelog_kafka::messages::{
+    alter_configs as replacing, incremental_alter_configs as incremental,
+};
 use tidelog_types::ErrorCode;
 
 use super::Resource;
@@ -52,7 +54,8 @@ pub(in crate::kafka) async fn alter_configs(
     let mut responses = Vec::new();
     for (resource, is_repeated) in resources {
         let replacing::AlterConfigsResource { resource_type, resource_name, configs } = resource;
-        let edits: Vec<_> = configs.iter()
+        let edits: Vec<_> = configs
+            .iter()
             .map(|it| Edit { name: &it.name, operation: SET, value: it.value.as_deref() })
             .collect();
         let result = match is_repeated {
@@ -60,7 +63,12 @@ pub(in crate::kafka) async fn alter_configs(
             false => alter(&admin, resource_type, &resource_name, &edits, Unnamed::Remove).await,
         };
         let (error_code, error_message) = fields(&result);
-        responses.push(replacing::AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name });
+        responses.push(replacing::AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        });
     }
     replacing::AlterConfigsResponse { responses, ..Default::default() }
 }
@@ -74,15 +82,25 @@ pub(in crate::kafka) async fn incremental_alter_configs(
     let mut responses = Vec::new();
     for (resource, is_repeated) in resources {
         let incremental::AlterConfigsResource { resource_type, resource_name, configs } = resource;
-        let edits: Vec<_> = configs.iter()
-            .map(|it| Edit { name: &it.name, operation: it.config_operation, value: it.value.as_deref() })
+        let edits: Vec<_> = configs
+            .iter()
+            .map(|it| Edit {
+                name: &it.name,
+                operation: it.config_operation,
+                value: it.value.as_deref(),
+            })
             .collect();
         let result = match is_repeated {
             true => Err(Failure::repeated()),
             false => alter(&admin, resource_type, &resource_name, &edits, Unnamed::Keep).await,
         };
         let (error_code, error_message) = fields(&result);
-        responses.push(incremental::AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name });
+        responses.push(incremental::AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+        });
     }
     incremental::IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }

@@ -16,7 +16,9 @@ pub(super) fn settings(broker: &BrokerInfo) -> Vec<Setting> {
     use ConfigType::{Boolean, Int, List, String};
     let optional =
         |name, value_type, value| Setting { name, value_type, value, source: STATIC_BROKER_CONFIG };
-    let set = |name, value_type, value: &dyn ToString| optional(name, value_type, Some(value.to_string()));
+    let set = |name, value_type, value: &dyn ToString| {
+        optional(name, value_type, Some(value.to_string()))
+    };
     let fixed = |name, value_type, value: &dyn ToString| Setting {
         source: DEFAULT_CONFIG,
         ..set(name, value_type, value)
