@@ -112,8 +112,13 @@ impl Writer {
     }
 
     pub(crate) fn text(&mut self, value: &str) {
+        self.blob(value.as_bytes());
+    }
+
+    /// Writes opaque bytes in the layout of a text.
+    pub(crate) fn blob(&mut self, value: &[u8]) {
         self.length(value.len());
-        self.bytes.extend_from_slice(value.as_bytes());
+        self.bytes.extend_from_slice(value);
     }
 
     pub(crate) fn option<T>(&mut self, value: Option<T>, write: impl FnOnce(&mut Self, T)) {
@@ -233,9 +238,13 @@ impl<'a> Reader<'a> {
         Ok(LogPosition { term: Term(self.u64()?), index: LogIndex(self.u64()?) })
     }
 
-    pub(crate) fn text(&mut self) -> Result<String, DecodeError> {
+    pub(crate) fn blob(&mut self) -> Result<&'a [u8], DecodeError> {
         let bytes = self.u32()? as usize;
-        let text = std::str::from_utf8(self.take(bytes)?).map_err(|_| self.malformed())?;
+        self.take(bytes)
+    }
+
+    pub(crate) fn text(&mut self) -> Result<String, DecodeError> {
+        let text = std::str::from_utf8(self.blob()?).map_err(|_| self.malformed())?;
         Ok(text.to_owned())
     }
 

@@ -181,7 +181,7 @@ impl Machine for CoordinatorMachine {
         };
         let command = group::Command::decode(body).map_err(io::Error::other)?;
         let applied = state.apply(entry.position(), &command, *append_time);
-        self.changed |= applied.changed && !matches!(command, group::Command::Commit { .. });
+        self.changed |= applied.changed && !command.is_commit();
         Ok(Outcome::Group(applied.reply))
     }
 

@@ -5,6 +5,7 @@
 //!   1 join           4 expire     7 seek
 //!   2 acknowledge    5 resolve    8 delete
 //!   3 leave          6 commit     9 delete offsets
+//!  10 kafka, see `kafka/encoding.rs`
 //!
 //! join        member text | instance option text | client_id text | subscription
 //!             | session_timeout_ms u32 | rebalance_timeout_ms u32
@@ -30,7 +31,7 @@ use super::encoding::{
     read_partitions, read_subscription, read_timeout, read_topics, write_partition,
     write_subscription, write_timeout, write_topics,
 };
-use super::{Subscription, Topics};
+use super::{KafkaCommand, Subscription, Topics, kafka};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
@@ -112,6 +113,13 @@ pub enum Command {
         /// The partitions whose offsets to delete.
         partitions: BTreeSet<(TopicId, PartitionId)>,
     },
+    /// Acts for a Kafka client. Needs the feature level `kafka`.
+    Kafka {
+        /// The group.
+        group: GroupName,
+        /// What to do.
+        command: KafkaCommand,
+    },
 }
 
 /// The identity and settings that a member sends when it joins.
@@ -188,13 +196,24 @@ impl Command {
             | Self::Commit { group, .. }
             | Self::Seek { group, .. }
             | Self::Delete { group }
-            | Self::DeleteOffsets { group, .. } => group,
+            | Self::DeleteOffsets { group, .. }
+            | Self::Kafka { group, .. } => group,
         }
+    }
+
+    /// Whether the command only commits offsets, so that no waiting member needs to hear of it.
+    #[must_use]
+    pub const fn is_commit(&self) -> bool {
+        matches!(self, Self::Commit { .. } | Self::Kafka { command: KafkaCommand::Commit { .. }, .. })
     }
 
     /// Whether the command creates the group if it doesn't exist.
     pub(super) const fn creates_group(&self) -> bool {
-        matches!(self, Self::Join { .. } | Self::Commit { committer: None, .. } | Self::Seek { .. })
+        match self {
+            Self::Join { .. } | Self::Commit { committer: None, .. } | Self::Seek { .. } => true,
+            Self::Kafka { command, .. } => command.creates_group(),
+            _ => false,
+        }
     }
 
     const fn tag(&self) -> u8 {
@@ -208,6 +227,7 @@ impl Command {
             Self::Seek { .. } => 7,
             Self::Delete { .. } => 8,
             Self::DeleteOffsets { .. } => 9,
+            Self::Kafka { .. } => 10,
         }
     }
 }
@@ -243,6 +263,7 @@ fn write_body(writer: &mut Writer, command: &Command) {
         Command::DeleteOffsets { group: _, partitions } => {
             writer.list(partitions.iter(), write_partition);
         }
+        Command::Kafka { group: _, command } => kafka::write_command(writer, command),
     }
 }
 
@@ -268,11 +289,12 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
         7 => Command::Seek { group, token: reader.u128()?, offsets: reader.list(read_offset)? },
         8 => Command::Delete { group },
         9 => Command::DeleteOffsets { group, partitions: read_partitions(reader)? },
+        10 => Command::Kafka { group, command: kafka::read_command(reader)? },
         _ => return Err(reader.malformed()),
     })
 }
 
-fn write_join(writer: &mut Writer, join: &Join) {
+pub(super) fn write_join(writer: &mut Writer, join: &Join) {
     writer.text(join.member.as_str());
     writer.option(join.instance.as_ref().map(InstanceId::as_str), Writer::text);
     writer.text(&join.client_id);
@@ -281,7 +303,7 @@ fn write_join(writer: &mut Writer, join: &Join) {
     write_timeout(writer, join.rebalance_timeout);
 }
 
-fn read_join(reader: &mut Reader<'_>) -> Result<Join, DecodeError> {
+pub(super) fn read_join(reader: &mut Reader<'_>) -> Result<Join, DecodeError> {
     Ok(Join {
         member: reader.parse()?,
         instance: reader.option(Reader::parse)?,
@@ -292,7 +314,7 @@ fn read_join(reader: &mut Reader<'_>) -> Result<Join, DecodeError> {
     })
 }
 
-fn write_offset(writer: &mut Writer, change: &OffsetChange) {
+pub(super) fn write_offset(writer: &mut Writer, change: &OffsetChange) {
     writer.u128(change.topic.0);
     writer.text(change.name.as_str());
     writer.u32(change.partition.0);
@@ -301,7 +323,7 @@ fn write_offset(writer: &mut Writer, change: &OffsetChange) {
     writer.text(&change.metadata);
 }
 
-fn read_offset(reader: &mut Reader<'_>) -> Result<OffsetChange, DecodeError> {
+pub(super) fn read_offset(reader: &mut Reader<'_>) -> Result<OffsetChange, DecodeError> {
     Ok(OffsetChange {
         topic: TopicId(reader.u128()?),
         name: reader.parse()?,

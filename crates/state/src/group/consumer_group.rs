@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::{MemberId, PartitionId, Timestamp, TopicId, TopicName};
 
-use super::{Committed, MEMBERS_MAX, Member, Partition, Topics};
+use super::kafka::Protocol;
+use super::{Committed, MEMBERS_MAX, Member, Partition, Phase, Topics};
 
 /// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,7 @@ pub struct Group {
     pub(super) revocations: BTreeMap<Partition, Revocation>,
     pub(super) offsets: BTreeMap<Partition, Committed>,
     pub(super) seek: Option<LastSeek>,
+    pub(super) protocol: Protocol,
 }
 
 /// A partition that its owner has been asked to release.
@@ -68,14 +70,16 @@ impl Group {
     /// The state of the group.
     #[must_use]
     pub fn state(&self) -> State {
-        match (self.members.is_empty(), self.revocations.is_empty()) {
+        let is_settled = self.classic().is_none_or(|classic| classic.phase() == Phase::Stable);
+        match (self.member_count() == 0, is_settled && self.revocations.is_empty()) {
             (true, _) => State::Empty,
             (false, false) => State::Reconciling,
             (false, true) => State::Stable,
         }
     }
 
-    /// The members, sorted by id.
+    /// The members whose partitions the coordinator assigns, sorted by id. See also
+    /// [`Group::classic`].
     pub fn members(&self) -> impl ExactSizeIterator<Item = (&MemberId, &Member)> {
         self.members.iter()
     }
@@ -146,9 +150,9 @@ impl Group {
         Self { epoch, ..Self::default() }
     }
 
-    /// Whether the group has neither members nor offsets, and can therefore be dropped.
+    /// Whether the group has no members, offsets or Kafka state, and can therefore be dropped.
     pub(super) fn is_unused(&self) -> bool {
-        self.members.is_empty() && self.offsets.is_empty()
+        self.is_vacant() && self.protocol == Protocol::Native
     }
 
     /// Whether a seek reset the partition's offset while it was being revoked. The owner no longer
@@ -191,6 +195,7 @@ impl Group {
             granted && member.epoch <= self.epoch && member.revision > 0
         };
         self.members.len() <= MEMBERS_MAX
+            && self.is_protocol_consistent()
             && self.topics.check().is_ok()
             && held == owners.len()
             && unique.len() == instances.len()

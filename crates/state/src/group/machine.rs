@@ -24,7 +24,7 @@ pub struct Applied {
 ///
 /// Invariants:
 /// - Entries are applied exactly once, in index order.
-/// - Every stored group has members or offsets.
+/// - Every stored group has members or offsets, or had Kafka members a short while ago.
 /// - A new group starts at the highest epoch of any deleted group. This fences the members of an
 ///   earlier group with the same id.
 /// - A rejected command changes nothing.
@@ -135,6 +135,7 @@ impl Machine {
             }
             Command::Delete { .. } => unreachable!("handled above"),
             Command::DeleteOffsets { partitions, .. } => group.delete_offsets(partitions).map(done),
+            Command::Kafka { command, .. } => group.apply_kafka(command, now),
         })
     }
 
@@ -161,7 +162,7 @@ impl Machine {
     }
 
     /// Runs `change` on the group, or on a new empty group if it doesn't exist. Afterwards, drops
-    /// the group if it has neither members nor offsets.
+    /// the group if it is unused.
     fn with_group<T>(&mut self, name: &GroupName, change: impl FnOnce(&mut Group) -> T) -> T {
         let (name, mut group) = self
             .groups
@@ -180,8 +181,8 @@ impl Machine {
 
     fn delete(&mut self, name: &GroupName) -> Result<bool, Rejection> {
         let Some(group) = self.groups.get(name) else { return Ok(false) };
-        if !group.members.is_empty() {
-            let count = group.members.len();
+        let count = group.member_count();
+        if count > 0 {
             let message = format!("group {name} cannot be deleted: it still has {count} member(s)");
             return Err(Rejection::new(ErrorCode::NonEmptyGroup, message));
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tidelog_types::{ErrorCode, MemberId, Timestamp};
 
+use super::kafka::Protocol;
 use super::reconcile::Step;
 use super::{Group, Join, Member, Partition, Rejection, Subscription, Topics};
 
@@ -35,18 +36,32 @@ impl Group {
         topics: &Topics,
         now: Timestamp,
     ) -> Result<bool, Rejection> {
+        let merged = self.check_join(join, topics)?;
+        if self.classic().is_some() {
+            self.protocol = Protocol::Native;
+        }
+        Ok(self.admit(join, merged, now))
+    }
+
+    /// Checks that the member may join. Returns the group's topics merged with the member's.
+    pub(super) fn check_join(&self, join: &Join, topics: &Topics) -> Result<Topics, Rejection> {
         check(join)?;
         topics.check()?;
-        let same_instance = self.same_instance(join);
-        let known = self.members.contains_key(&join.member);
-        if !known {
-            self.check_new_member(join, same_instance.is_some())?;
+        self.check_no_classic_members()?;
+        if !self.members.contains_key(&join.member) {
+            self.check_new_member(join, self.same_instance(join).is_some())?;
         }
         self.check_patterns(join)?;
         let mut merged = self.topics.clone();
         merged.merge(topics.clone());
         merged.check()?;
+        Ok(merged)
+    }
 
+    /// Applies a join that passed [`Group::check_join`]. Returns whether anything changed.
+    pub(super) fn admit(&mut self, join: &Join, merged: Topics, now: Timestamp) -> bool {
+        let same_instance = self.same_instance(join);
+        let known = self.members.contains_key(&join.member);
         let mut step = Step::begin(self, now);
         if step.group.upsert_member(join) {
             step.notify(&join.member);
@@ -65,7 +80,7 @@ impl Group {
         }
         step.reconcile();
         let moved = step.finish();
-        Ok(resolved || moved)
+        resolved || moved
     }
 
     /// Releases the member's revoked partitions that are not in `holdings`. Returns whether there
@@ -130,7 +145,7 @@ impl Group {
     }
 
     /// Finds another member that has the joining member's instance id.
-    fn same_instance(&self, join: &Join) -> Option<MemberId> {
+    pub(super) fn same_instance(&self, join: &Join) -> Option<MemberId> {
         let instance = join.instance.as_ref()?;
         let mut others = self.members.iter().filter(|(id, _)| **id != join.member);
         others

@@ -40,13 +40,19 @@
 //! A static member (KIP-345) has an instance id. A member that joins with the same instance id
 //! takes over its partitions without a rebalance, and the old member is fenced.
 //!
+//! # Kafka clients
+//!
+//! Their requests become [`KafkaCommand`]s. A consumer that uses KIP-848 is a [`Member`] like any
+//! other. Members that use the classic protocol form a [`ClassicGroup`], which shares only the
+//! offsets with the rest of this module.
+//!
 //! # Differences from Kafka
 //!
 //! - Kafka's coordinator computes changes on the leader and logs the results. Here the log holds
-//!   the requests, and every replica computes the assignment when it applies them. The assignor is
+//!   the requests, and every replica computes the assignment when it applies them. The assignors are
 //!   therefore fixed, and must stay deterministic.
-//! - A commit never lowers an offset. Only [`Command::Seek`] does, and it works while the group has
-//!   members: it grants the partition to its owner again, which fences commits in flight.
+//! - A native commit never lowers an offset. [`Command::Seek`] does, and it works while the group
+//!   has native members: it grants the partition to its owner again, which fences commits in flight.
 //! - Committed offsets never expire.
 //!
 //! The invariants are listed on [`Machine`], [`Group`] and [`Member`].
@@ -55,6 +61,7 @@ mod assignor;
 mod command;
 mod consumer_group;
 mod encoding;
+mod kafka;
 mod machine;
 mod member;
 mod membership;
@@ -69,6 +76,10 @@ use tidelog_types::{PartitionId, TopicId};
 pub use assignor::assign;
 pub use command::{Command, Committer, Join, OffsetChange};
 pub use consumer_group::{Group, State};
+pub use kafka::{
+    Assignor, CLASSIC_GROUP_BYTES_MAX, CLASSIC_MEMBER_BYTES_MAX, CLASSIC_PROTOCOLS_MAX,
+    ClassicGroup, ClassicMember, ClassicSettings, KafkaCommand, KafkaConsumer, Phase,
+};
 pub use machine::{Applied, GROUPS_MAX, Machine};
 pub use member::{Member, Ownership, Subscription};
 pub use membership::{

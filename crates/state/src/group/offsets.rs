@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tidelog_types::{ErrorCode, Offset, Timestamp, canary};
 
 use super::consumer_group::LastSeek;
+use super::kafka::kafka_members_running;
 use super::reconcile::Step;
 use super::{Committer, Group, OffsetChange, Partition, Rejection};
 
@@ -71,7 +72,13 @@ impl Group {
         }
         offsets.iter().try_for_each(OffsetChange::check)?;
         self.check_offset_limit(&offsets.iter().map(OffsetChange::key).collect::<Vec<_>>())?;
+        self.check_seekable()?;
         let owners = self.owners();
+        // Kafka's protocol has no way to tell a consumer that its position has changed.
+        let mut affected = offsets.iter().filter_map(|change| owners.get(&change.key()));
+        if affected.any(|owner| self.kafka_consumer(owner.as_str()).is_some()) {
+            return Err(kafka_members_running());
+        }
         let mut before = Vec::with_capacity(offsets.len());
         let mut step = Step::begin(self, now);
         for change in offsets {
@@ -112,7 +119,7 @@ impl Group {
         partition: Partition,
     ) -> Result<(), Rejection> {
         let Some(Committer { member: id, epoch }) = committer else {
-            if self.members.is_empty() {
+            if self.member_count() == 0 {
                 return Ok(());
             }
             let message = "the group is active, so only its members can commit offsets";
@@ -134,7 +141,7 @@ impl Group {
         Ok(())
     }
 
-    fn check_offset_limit(&self, partitions: &[Partition]) -> Result<(), Rejection> {
+    pub(super) fn check_offset_limit(&self, partitions: &[Partition]) -> Result<(), Rejection> {
         let new: BTreeSet<_> =
             partitions.iter().filter(|key| !self.offsets.contains_key(key)).collect();
         if self.offsets.len() + new.len() <= OFFSETS_MAX {
@@ -150,7 +157,7 @@ impl Group {
         self.offsets.get(&change.key()).filter(|stored| stored.offset > change.offset)
     }
 
-    fn store(&mut self, change: &OffsetChange, time: Timestamp) -> Committed {
+    pub(super) fn store(&mut self, change: &OffsetChange, time: Timestamp) -> Committed {
         let committed = Committed {
             offset: change.offset,
             leader_epoch: change.leader_epoch,
@@ -164,11 +171,11 @@ impl Group {
 }
 
 impl OffsetChange {
-    fn key(&self) -> Partition {
+    pub(super) fn key(&self) -> Partition {
         (self.topic, self.partition)
     }
 
-    fn check(&self) -> Result<(), Rejection> {
+    pub(super) fn check(&self) -> Result<(), Rejection> {
         if self.offset.to_wire() < 0 {
             // Real offsets never exceed `i64::MAX`, so the client must have sent a negative one.
             let message = format!("offset {} is negative", self.offset.to_wire());

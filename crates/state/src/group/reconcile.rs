@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidelog_types::{MemberId, Timestamp, TopicId};
 
 use super::consumer_group::Revocation;
-use super::{Group, Member, Ownership, Partition, assign};
+use super::{Group, Member, Ownership, Partition};
 
 /// Collects one command's changes to partition ownership, so that they share one new epoch.
 ///
@@ -49,6 +49,7 @@ impl<'a> Step<'a> {
     /// is the preferred next owner of those that were not already moving to another member.
     pub(super) fn remove(&mut self, id: &MemberId, successor: Option<&MemberId>) {
         let Some(member) = self.group.members.remove(id) else { return };
+        self.group.remove_kafka_consumer(id);
         if let Some(successor) = successor {
             let incoming = self.group.revocations.values_mut().filter_map(|r| r.to.as_mut());
             incoming.filter(|to| *to == id).for_each(|to| *to = successor.clone());
@@ -103,7 +104,7 @@ impl<'a> Step<'a> {
                 sticky.insert(partition, to.clone());
             }
         }
-        let target = assign(&subscribed, &partitions, &sticky);
+        let target = self.group.target(&subscribed, &partitions, &sticky);
         for (partition, owner) in &owners {
             match target.get(partition) {
                 Some(to) if to == owner => self.keep(owner, *partition),

@@ -1,10 +1,11 @@
 //! The snapshot format of a coordinator.
 //!
 //! ```text
-//! version u8 = 1
+//! version u8 = 1 or 2
 //! applied      option (term u64, index u64)
 //! retired_epoch u32
-//! groups       list, by id, of (id text, epoch u32, topics, names, members, offsets, seek)
+//! groups       list, by id, of (id text, epoch u32, topics, names, members, offsets, seek,
+//!              protocol)
 //!   topics     as in a command
 //!   names      list of (topic u128, name text), by topic
 //!   members    list, by id, of (id text, instance option text, client_id text, subscription,
@@ -15,7 +16,11 @@
 //!   offsets    list of (topic u128, partition u32, committed), ascending
 //!   committed  offset u64 | leader_epoch option i32 | metadata text | time i64
 //!   seek       option (token u128, before list of option committed)
+//!   protocol   only in version 2, see `kafka/snapshot.rs`
 //! ```
+//!
+//! Version 2 is written only while a group has Kafka state, so that older brokers can read the
+//! snapshots of a cluster that is being upgraded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +32,8 @@ use super::encoding::{
     read_partition, read_subscription, read_timeout, read_topics, write_partition,
     write_subscription, write_timeout, write_topics,
 };
+use super::kafka::Protocol;
+use super::kafka::snapshot::{read_protocol, write_protocol};
 use super::{
     Committed, GROUPS_MAX, Group, Machine, Member, OFFSET_METADATA_BYTES_MAX, Ownership, Partition,
     REPLACED_MAX,
@@ -35,15 +42,19 @@ use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 1;
+pub const VERSION: u8 = 2;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
-    let mut writer = Writer::new(VERSION);
+    let has_kafka_state = machine.groups.values().any(|group| group.protocol != Protocol::Native);
+    let mut writer = Writer::new(if has_kafka_state { VERSION } else { 1 });
     writer.option(machine.applied, Writer::position);
     writer.u32(machine.retired_epoch);
     writer.list(machine.groups.iter(), |writer, (name, group)| {
         writer.text(name.as_str());
         write_group(writer, group);
+        if has_kafka_state {
+            write_protocol(writer, &group.protocol);
+        }
     });
     writer.finish()
 }
@@ -100,7 +111,8 @@ fn read_group(reader: &mut Reader<'_>) -> Result<Group, DecodeError> {
         let token = reader.u128()?;
         Ok(LastSeek { token, before: reader.list(|reader| reader.option(read_committed))? })
     })?;
-    Ok(Group { epoch, members, topics, names, revocations, offsets, seek })
+    let protocol = if reader.version() >= 2 { read_protocol(reader)? } else { Protocol::Native };
+    Ok(Group { epoch, members, topics, names, revocations, offsets, seek, protocol })
 }
 
 fn write_member(

@@ -1,0 +1,87 @@
+//! The commands that requests of Kafka clients turn into.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use tidelog_types::{InstanceId, MemberId};
+
+use super::{Assignor, ClassicSettings};
+use crate::group::{Join, OffsetChange, Topics};
+
+/// The body of [`Command::Kafka`](crate::group::Command::Kafka).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KafkaCommand {
+    /// Adds a classic member or lets it rejoin. Creates the group if necessary.
+    ClassicJoin {
+        /// The member.
+        member: MemberId,
+        /// Whether the leader has just issued the member id. Any other id must be in the group.
+        is_new: bool,
+        /// The kind of group, such as `consumer` or `connect`.
+        protocol_type: String,
+        /// The member's settings.
+        settings: ClassicSettings,
+    },
+    /// Stops waiting for classic members to join, and removes the dynamic members that have not.
+    CompleteJoin {
+        /// The generation that the rebalance ends. In any other, the command has no effect.
+        generation: u32,
+    },
+    /// Stores the assignment that the leader of a classic group computed.
+    ClassicSync {
+        /// The group's leader.
+        member: MemberId,
+        /// The generation of the assignment.
+        generation: u32,
+        /// Each member's assignment. A member that is not listed gets an empty one.
+        assignments: BTreeMap<MemberId, Bytes>,
+    },
+    /// Removes classic members that left or timed out. Unknown members are ignored.
+    ClassicLeave {
+        /// The members.
+        members: BTreeSet<MemberId>,
+    },
+    /// Adds a KIP-848 consumer or updates its settings. Creates the group if necessary.
+    ConsumerJoin {
+        /// The member and its settings.
+        join: Join,
+        /// The topics that the member's subscription currently resolves to.
+        topics: Topics,
+        /// The assignor that the member asks for.
+        assignor: Option<Assignor>,
+        /// The client's address, for display.
+        client_host: String,
+    },
+    /// Records that a static KIP-848 consumer has stopped and intends to return.
+    ConsumerSuspend {
+        /// The member.
+        member: MemberId,
+    },
+    /// Commits offsets, forward or back. A negative offset deletes the committed one.
+    Commit {
+        /// The committing member.
+        member: Option<MemberId>,
+        /// The instance id of a static member.
+        instance: Option<InstanceId>,
+        /// The classic generation or the member epoch, as the client sent it. `None` is allowed
+        /// only while the group has no members, and creates the group if necessary.
+        generation: Option<u32>,
+        /// The offsets. The last one of a partition wins.
+        offsets: Vec<OffsetChange>,
+    },
+    /// Drops the group if it has neither members nor offsets.
+    Forget,
+}
+
+impl KafkaCommand {
+    /// Whether the command creates the group if it doesn't exist.
+    pub(in crate::group) const fn creates_group(&self) -> bool {
+        matches!(
+            self,
+            Self::ClassicJoin { is_new: true, .. }
+                | Self::ConsumerJoin { .. }
+                | Self::Commit { generation: None, .. }
+        )
+    }
+}

@@ -1,0 +1,87 @@
+//! Offset commits of Kafka clients. Unlike a native commit, the last one wins even if it is lower,
+//! because that is how Kafka's clients and tools rewind a group.
+
+use tidelog_types::{ErrorCode, InstanceId, MemberId, Timestamp};
+
+use super::{Phase, unknown_member};
+use crate::group::{Committed, Group, Member, OffsetChange, Outcome, Rejection};
+
+impl Group {
+    /// Commits each offset independently. Returns the result of each, and whether any was accepted.
+    pub(super) fn commit_kafka(
+        &mut self,
+        member: Option<&MemberId>,
+        instance: Option<&InstanceId>,
+        generation: Option<u32>,
+        offsets: &[OffsetChange],
+        now: Timestamp,
+    ) -> Result<(Outcome, bool), Rejection> {
+        if generation.is_some() || self.member_count() > 0 {
+            let Some(member) = member else {
+                let message = "the group is active, so only its members can commit offsets";
+                return Err(Rejection::new(ErrorCode::UnknownMemberId, message));
+            };
+            self.check_kafka_committer(member, instance, generation, offsets)?;
+        }
+        let results: Vec<_> = offsets.iter().map(|change| self.overwrite(change, now)).collect();
+        if offsets.iter().any(OffsetChange::is_deletion) {
+            self.prune_names();
+        }
+        let changed = results.iter().any(Result::is_ok);
+        Ok((Outcome::Committed(results), changed))
+    }
+
+    fn check_kafka_committer(
+        &self,
+        id: &MemberId,
+        instance: Option<&InstanceId>,
+        generation: Option<u32>,
+        offsets: &[OffsetChange],
+    ) -> Result<(), Rejection> {
+        if let Some(classic) = self.classic() {
+            classic.identify(id.as_str(), instance)?;
+            classic.check_generation(generation)?;
+            // While the rebalance is only being prepared, members commit what they give up.
+            if classic.phase == Phase::Completing {
+                let message = "the member has not received its assignment yet";
+                return Err(Rejection::new(ErrorCode::RebalanceInProgress, message));
+            }
+            return Ok(());
+        }
+        let is_running = self.kafka_consumer(id.as_str()).is_some_and(|it| !it.is_suspended);
+        let member = self.members.get(id).filter(|_| is_running);
+        let member = member.ok_or_else(|| unknown_member(id.as_str()))?;
+        // A Kafka consumer's epoch is ours plus one, because 0 means "join" in its protocol.
+        let epoch = generation.and_then(|epoch| epoch.checked_sub(1));
+        if epoch.is_some_and(|epoch| offsets.iter().all(|it| may_commit(member, epoch, it))) {
+            return Ok(());
+        }
+        let message = format!("stale member epoch: expected {}", u64::from(member.epoch) + 1);
+        Err(Rejection::new(ErrorCode::StaleMemberEpoch, message))
+    }
+
+    fn overwrite(&mut self, change: &OffsetChange, now: Timestamp) -> Result<Committed, Rejection> {
+        if change.is_deletion() {
+            self.offsets.remove(&change.key());
+            let metadata = String::new();
+            return Ok(Committed { offset: change.offset, leader_epoch: None, metadata, time: now });
+        }
+        change.check()?;
+        self.check_offset_limit(&[change.key()])?;
+        Ok(self.store(change, now))
+    }
+}
+
+/// A member's epoch rises before the member hears of it. An older epoch is therefore accepted if
+/// the member has owned the partition ever since (KIP-1251).
+fn may_commit(member: &Member, epoch: u32, change: &OffsetChange) -> bool {
+    let oldest = member.holdings.get(&change.key()).map_or(member.epoch, |held| held.granted);
+    (oldest..=member.epoch).contains(&epoch)
+}
+
+impl OffsetChange {
+    /// Kafka stores a negative offset, which its clients then read as "no committed offset".
+    const fn is_deletion(&self) -> bool {
+        self.offset.to_wire() < 0
+    }
+}

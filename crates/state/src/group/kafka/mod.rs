@@ -1,0 +1,165 @@
+//! What Kafka clients add to a consumer group.
+//!
+//! A group has one set of offsets and, while it has members, one rebalance protocol:
+//!
+//! - **Classic.** The members compute the assignment, and the coordinator only collects and
+//!   distributes their bytes. [`ClassicGroup`] holds these members, apart from the native ones.
+//! - **Server-assigned.** A Kafka consumer that uses KIP-848 is an ordinary
+//!   [`Member`](super::Member), so it can share a group with native members. [`KafkaConsumer`]
+//!   holds the few settings that only it has.
+//!
+//! Only an empty group changes its protocol. Kafka can also convert a running group.
+//!
+//! Every [`KafkaCommand`] needs the feature level `kafka`. A group that no Kafka member has joined
+//! has none of this state, so the native commands have the same effect on it as in earlier
+//! releases.
+
+mod classic;
+mod command;
+mod commit;
+mod consumer;
+mod encoding;
+mod range;
+mod rebalance;
+pub(super) mod snapshot;
+
+use std::collections::BTreeMap;
+
+use tidelog_types::{ErrorCode, MemberId, Timestamp};
+
+pub use classic::{ClassicGroup, ClassicMember, ClassicSettings, Phase};
+pub use command::KafkaCommand;
+pub use consumer::{Assignor, KafkaConsumer};
+pub(super) use encoding::{read_command, write_command};
+pub use rebalance::{
+    CLASSIC_GROUP_BYTES_MAX, CLASSIC_MEMBER_BYTES_MAX, CLASSIC_PROTOCOLS_MAX,
+};
+
+use super::{Group, Outcome, Rejection};
+
+/// The rebalance protocol of the group's current members or, if it is empty, of its last ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Protocol {
+    /// The coordinator assigns partitions, and no Kafka consumer has joined.
+    #[default]
+    Native,
+    /// The coordinator assigns partitions. The map has those members that are Kafka consumers.
+    Consumer(BTreeMap<MemberId, KafkaConsumer>),
+    /// The members assign partitions. The group has no native members.
+    Classic(ClassicGroup),
+}
+
+impl Group {
+    /// The classic members and their generation, if the group uses the classic protocol.
+    #[must_use]
+    pub const fn classic(&self) -> Option<&ClassicGroup> {
+        match &self.protocol {
+            Protocol::Classic(classic) => Some(classic),
+            Protocol::Native | Protocol::Consumer(_) => None,
+        }
+    }
+
+    /// The number of members, whichever protocol they use.
+    #[must_use]
+    pub fn member_count(&self) -> usize {
+        self.members.len() + self.classic().map_or(0, |classic| classic.members.len())
+    }
+
+    /// Whether the coordinator assigns the partitions, or did so for the last Kafka members.
+    #[must_use]
+    pub fn is_server_assigned(&self) -> bool {
+        !self.members.is_empty() || matches!(self.protocol, Protocol::Consumer(_))
+    }
+
+    /// Whether the group has neither members nor offsets. Only a group that had Kafka members is
+    /// kept in this state, until [`KafkaCommand::Forget`].
+    #[must_use]
+    pub fn is_vacant(&self) -> bool {
+        self.member_count() == 0 && self.offsets.is_empty()
+    }
+
+    /// Checks that a member whose partitions the coordinator assigns may join.
+    ///
+    /// # Errors
+    /// `INCONSISTENT_GROUP_PROTOCOL` if the group has classic members.
+    pub fn check_no_classic_members(&self) -> Result<(), Rejection> {
+        if self.member_count() == self.members.len() {
+            return Ok(());
+        }
+        let message = "the group has members that use Kafka's classic protocol: stop them first, \
+                       or use another group id";
+        Err(Rejection::new(ErrorCode::InconsistentGroupProtocol, message))
+    }
+
+    /// Checks that no classic member would miss a reset of the group's offsets.
+    ///
+    /// # Errors
+    /// `NON_EMPTY_GROUP` if the group has classic members.
+    pub fn check_seekable(&self) -> Result<(), Rejection> {
+        self.check_no_classic_members().map_err(|_| kafka_members_running())
+    }
+
+    /// Executes the command. Returns its outcome and whether the group changed.
+    pub(super) fn apply_kafka(
+        &mut self,
+        command: &KafkaCommand,
+        now: Timestamp,
+    ) -> Result<(Outcome, bool), Rejection> {
+        let changed = match command {
+            KafkaCommand::ClassicJoin { member, is_new, protocol_type, settings } => {
+                self.join_classic(member, *is_new, protocol_type, settings)?
+            }
+            KafkaCommand::CompleteJoin { generation } => {
+                self.classic_mut().is_some_and(|classic| classic.stop_waiting(*generation))
+            }
+            KafkaCommand::ClassicSync { member, generation, assignments } => {
+                let classic = self.classic_mut().ok_or_else(|| unknown_member(member.as_str()))?;
+                classic.sync(member, *generation, assignments)?
+            }
+            KafkaCommand::ClassicLeave { members } => {
+                self.classic_mut().is_some_and(|classic| classic.remove(members))
+            }
+            KafkaCommand::ConsumerJoin { join, topics, assignor, client_host } => {
+                let consumer = KafkaConsumer::new(*assignor, client_host.clone());
+                self.join_consumer(join, topics, consumer, now)?
+            }
+            KafkaCommand::ConsumerSuspend { member } => self.suspend_consumer(member, now)?,
+            KafkaCommand::Commit { member, instance, generation, offsets } => {
+                let (member, instance) = (member.as_ref(), instance.as_ref());
+                return self.commit_kafka(member, instance, *generation, offsets, now);
+            }
+            KafkaCommand::Forget => {
+                self.is_vacant() && std::mem::take(&mut self.protocol) != Protocol::Native
+            }
+        };
+        debug_assert!(self.is_protocol_consistent(), "the command broke an invariant of the group");
+        Ok((Outcome::Done, changed))
+    }
+
+    /// Checks the invariants of [`Protocol`].
+    pub(super) fn is_protocol_consistent(&self) -> bool {
+        match &self.protocol {
+            Protocol::Native => true,
+            Protocol::Consumer(kafka) => kafka.keys().all(|id| self.members.contains_key(id)),
+            Protocol::Classic(classic) => self.members.is_empty() && classic.is_consistent(),
+        }
+    }
+
+    const fn classic_mut(&mut self) -> Option<&mut ClassicGroup> {
+        match &mut self.protocol {
+            Protocol::Classic(classic) => Some(classic),
+            Protocol::Native | Protocol::Consumer(_) => None,
+        }
+    }
+}
+
+/// The error for a seek that a Kafka consumer would not notice.
+pub(super) fn kafka_members_running() -> Rejection {
+    let message = "cannot reset offsets while Kafka consumers of the group are running: stop them \
+                   first";
+    Rejection::new(ErrorCode::NonEmptyGroup, message)
+}
+
+fn unknown_member(id: &str) -> Rejection {
+    Rejection::new(ErrorCode::UnknownMemberId, format!("{id} is not a member of the group"))
+}
