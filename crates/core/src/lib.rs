@@ -74,6 +74,7 @@ mod session;
 
 pub use api::admin;
 pub use api::fetch::{Fetched, READ_BYTES_MIN, Reader, Start};
+pub use api::groups::kafka as kafka_groups;
 pub use api::lookup::{Found, Lookup};
 pub use api::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef};
 pub use api::produce::{Ack, Appender};

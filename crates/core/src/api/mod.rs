@@ -8,7 +8,7 @@ pub mod admin;
 mod calls;
 pub(crate) mod cluster;
 pub(crate) mod fetch;
-mod groups;
+pub(crate) mod groups;
 pub(crate) mod lookup;
 pub(crate) mod metadata;
 mod offsets;

@@ -1,5 +1,6 @@
 //! The periodic work of a coordinator's leader: expires members that exceed their session or
-//! rebalance timeout, and updates consumer groups when their topics change.
+//! rebalance timeout, runs the timers of classic groups, and updates consumer groups when their
+//! topics change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use tidelog_types::{GroupName, RaftGroupId, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
-use super::{LocalCoordinator, coordinators, new_partitions};
+use super::{LocalCoordinator, coordinators, kafka, new_partitions};
 use crate::cluster::Cluster;
 use crate::core::Core;
 
@@ -84,6 +85,7 @@ async fn check_groups(
     let new = core.sessions.lead(id, term);
     let changes = *led.coordinator.changes().borrow();
     let mut commands = expire_commands(core, id, &led.coordinator.groups());
+    commands.extend(kafka::due_commands(core, led, &led.coordinator.groups()));
 
     // This broker's metadata may be older than the groups' state, for example after a restart.
     // Catch up first, or topics that it does not know yet would look deleted.
@@ -115,7 +117,10 @@ async fn check_groups(
     }
     core.sessions.retain(id, |group, member| {
         let known = led.coordinator.group(group.as_str());
-        known.is_some_and(|known| known.member(member.as_str()).is_some())
+        known.is_some_and(|known| {
+            let classic = known.classic().and_then(|classic| classic.member(member.as_str()));
+            classic.is_some() || known.member(member.as_str()).is_some()
+        })
     });
     store_starts(led, &starts).await;
     let all = propose_all(&led.coordinator, &commands).await && starts.is_empty();

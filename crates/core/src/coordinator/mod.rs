@@ -4,12 +4,14 @@
 //! coordinator's leader tracks heartbeats, expires members, follows topic changes and measures lag.
 
 mod expiry;
+mod kafka;
 mod lag;
 pub(crate) mod new_partitions;
 mod resolve;
 mod sessions;
 
 pub(crate) use expiry::maintain;
+pub(crate) use kafka::{Delivery, KafkaMemory};
 pub(crate) use lag::{Lags, measure};
 pub(crate) use resolve::{check_pattern, resolve};
 pub(crate) use sessions::Sessions;

@@ -10,6 +10,8 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{GroupName, MemberId, RaftGroupId, Term, Timestamp};
 use tokio::time::Instant;
 
+use super::KafkaMemory;
+
 /// The heartbeat times for all coordinators that this broker leads.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions(Mutex<BTreeMap<RaftGroupId, Session>>);
@@ -28,6 +30,21 @@ struct Session {
     /// The members that must release partitions. The timestamp from the log identifies the
     /// revocation, and the instant is when this leader first saw it.
     revoking: BTreeMap<(GroupName, MemberId), (Timestamp, Instant)>,
+    kafka: KafkaMemory,
+}
+
+impl Session {
+    fn new(term: Term) -> Self {
+        Self {
+            term,
+            since: Instant::now(),
+            caught_up: false,
+            checked: false,
+            heartbeats: BTreeMap::new(),
+            revoking: BTreeMap::new(),
+            kafka: KafkaMemory::default(),
+        }
+    }
 }
 
 impl Sessions {
@@ -40,19 +57,24 @@ impl Sessions {
     /// Records that this broker leads the coordinator in `term`. Returns whether the term is new.
     pub(crate) fn lead(&self, coordinator: RaftGroupId, term: Term) -> bool {
         let mut sessions = self.lock();
-        if sessions.get(&coordinator).is_some_and(|session| session.term == term) {
+        // A request that began in an earlier term must not discard the state of the current one.
+        if sessions.get(&coordinator).is_some_and(|session| session.term >= term) {
             return false;
         }
-        let session = Session {
-            term,
-            since: Instant::now(),
-            caught_up: false,
-            checked: false,
-            heartbeats: BTreeMap::new(),
-            revoking: BTreeMap::new(),
-        };
-        sessions.insert(coordinator, session);
+        sessions.insert(coordinator, Session::new(term));
         true
+    }
+
+    /// Uses the coordinator's state for Kafka clients in `term`.
+    pub(crate) fn with_kafka<T>(
+        &self,
+        coordinator: RaftGroupId,
+        term: Term,
+        access: impl FnOnce(&mut KafkaMemory) -> T,
+    ) -> T {
+        self.lead(coordinator, term);
+        let mut sessions = self.lock();
+        access(&mut sessions.entry(coordinator).or_insert_with(|| Session::new(term)).kafka)
     }
 
     /// Records that the metadata has caught up in `term`.
@@ -77,6 +99,7 @@ impl Sessions {
             session.checked = false;
             session.heartbeats.clear();
             session.revoking.clear();
+            session.kafka.reset_timers();
         }
     }
 
@@ -150,6 +173,7 @@ impl Sessions {
             session.checked = true;
             session.heartbeats.retain(|(group, member), _| here(group, member));
             session.revoking.retain(|(group, member), _| here(group, member));
+            session.kafka.retain(here);
         }
     }
 }

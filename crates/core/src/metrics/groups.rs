@@ -13,7 +13,7 @@ pub(super) fn show(page: &mut Page, core: &Core, cluster: &std::sync::Arc<Cluste
     let groups: Vec<_> = led.iter().flat_map(|led| led.coordinator.groups()).collect();
     page.one(&m::CONSUMER_GROUPS, groups.len());
     let shown = groups.iter().take(limits::METRICS_GROUPS_MAX);
-    let members = shown.map(|(name, group)| ([name.as_str()], group.members().len()));
+    let members = shown.map(|(name, group)| ([name.as_str()], group.member_count()));
     page.many(&m::GROUP_MEMBERS, members);
 
     let measured = core.lags.latest();

@@ -21,6 +21,7 @@ use super::{command_error, member_id};
 use crate::api::offsets::find_offset;
 use crate::api::{Session, at_most, invalid};
 use crate::auth::Operation;
+use crate::cluster::rejected;
 use crate::coordinator::{LocalCoordinator, new_partitions};
 use crate::limits;
 
@@ -119,6 +120,8 @@ impl Call for SeekGroupRequest {
         at_most(self.targets.len(), limits::GROUP_OFFSETS_MAX, "offsets")?;
         let token =
             uuid::Uuid::try_parse(&self.seek_id).map_err(|_| invalid("seek_id must be a UUID"))?;
+        let known = led.coordinator.group(group.as_str());
+        known.map_or(Ok(()), |known| known.check_seekable()).map_err(rejected)?;
         let mut checked = check_all(session, led, self.targets.iter().map(Target::of_seek)).await;
         fail_all_if_retriable(&mut checked);
         let started = start_other_new_partitions(session, led, group, &checked).await;

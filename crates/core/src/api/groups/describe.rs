@@ -1,6 +1,6 @@
 //! Lists, describes and deletes consumer groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +10,13 @@ use tidelog_proto::v1::{
     GroupHolding, GroupListing, GroupMember, GroupOffset, GroupState, ListGroupsRequest,
     ListGroupsResponse,
 };
-use tidelog_state::group::{Command, Group, Member, State};
-use tidelog_types::{BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId};
+use tidelog_state::group::{ClassicGroup, ClassicMember, Command, Group, Member, State};
+use tidelog_state::metadata::PARTITIONS_MAX;
+use tidelog_types::{BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+use super::kafka::consumer_protocol;
 use super::offsets::all_offsets;
 use super::route::Call;
 use super::{command_error, group_not_found, propose};
@@ -109,7 +111,7 @@ fn listings(led: &LocalCoordinator) -> Vec<GroupListing> {
     let listing = |(name, group): (GroupName, Arc<Group>)| GroupListing {
         group_id: name.to_string(),
         state: state(&group).into(),
-        members: group.members().count() as u32,
+        members: group.member_count() as u32,
     };
     led.coordinator.groups().into_iter().map(listing).collect()
 }
@@ -154,9 +156,9 @@ impl Call for DescribeGroupRequest {
         Ok(DescribeGroupResponse {
             group_id: group.to_string(),
             state: state(&known).into(),
-            epoch: known.epoch(),
+            epoch: known.classic().map_or(known.epoch(), ClassicGroup::generation),
             coordinator,
-            members: known.members().map(|(id, found)| member(&known, id, found)).collect(),
+            members: members(&known),
             offsets: offsets(session, led, &known).await?,
         })
     }
@@ -170,6 +172,10 @@ async fn offsets(
     group: &Group,
 ) -> Result<Vec<GroupOffset>, Error> {
     let mut offsets = all_offsets(led, group).await?;
+    if group.classic().is_some() {
+        // Classic members apply their own reset policy to new partitions.
+        return Ok(offsets);
+    }
     let candidates = new_partitions::added_to_committed_topics(&led.cluster.machine(), group);
     for start in new_partitions::with_unread_records(&session.core, led, candidates).await {
         let (topic, partition) = (start.name.to_string(), start.partition.0);
@@ -177,6 +183,40 @@ async fn offsets(
     }
     offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Ok(offsets)
+}
+
+fn members(group: &Group) -> Vec<GroupMember> {
+    match group.classic() {
+        Some(classic) => classic.members().map(|(id, it)| classic_member(classic, id, it)).collect(),
+        None => group.members().map(|(id, it)| member(group, id, it)).collect(),
+    }
+}
+
+/// Describes a classic member. Its topics and partitions are known only if it is a consumer.
+fn classic_member(classic: &ClassicGroup, id: &MemberId, member: &ClassicMember) -> GroupMember {
+    let (settings, generation) = (&member.settings, classic.generation());
+    let topics = consumer_protocol::subscription(classic, member).unwrap_or_default();
+    let assignment = consumer_protocol::assignment(classic, member).unwrap_or_default();
+    // Clients reject a description with an invalid topic name.
+    let assignment = assignment.iter().filter(|(topic, _)| TopicName::new(topic).is_ok());
+    let partitions = assignment.flat_map(|(topic, it)| it.iter().map(|partition| (*topic, *partition)));
+    let holding = |(topic, partition): (&str, u32)| GroupHolding {
+        topic: topic.to_owned(),
+        partition,
+        granted_epoch: generation,
+        revoking: false,
+    };
+    let partitions: BTreeSet<_> = partitions.take(PARTITIONS_MAX).collect();
+    GroupMember {
+        member_id: id.to_string(),
+        instance_id: settings.instance.as_ref().map(ToString::to_string).unwrap_or_default(),
+        client_id: settings.client_id.clone(),
+        epoch: generation,
+        topics: topics.into_iter().map(str::to_owned).collect(),
+        topic_pattern: String::new(),
+        holdings: partitions.into_iter().map(holding).collect(),
+        session_timeout_ms: settings.session_timeout.as_millis() as u32,
+    }
 }
 
 fn member(group: &Group, id: &MemberId, member: &Member) -> GroupMember {

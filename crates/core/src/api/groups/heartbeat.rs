@@ -21,6 +21,7 @@ use super::route::Call;
 use super::{command_error, member_id, propose};
 use crate::api::{Session, at_most, invalid, time};
 use crate::auth::Operation;
+use crate::cluster::rejected;
 use crate::coordinator::{
     LocalCoordinator, check_pattern, new_partitions, not_coordinator, resolve,
 };
@@ -174,7 +175,7 @@ pub(super) fn committed_to_proto(committed: &Committed) -> CommittedOffset {
 
 /// The error for an unknown member. A static member that was replaced is fenced, so that it does
 /// not rejoin and replace its successor.
-fn no_member(group: &GroupName, member: &MemberId, known: Option<&Group>) -> Error {
+pub(super) fn no_member(group: &GroupName, member: &MemberId, known: Option<&Group>) -> Error {
     if known.is_some_and(|known| known.successor(member.as_str()).is_some()) {
         let message =
             format!("member {member} is fenced: another member joined with the same instance id");
@@ -211,7 +212,24 @@ async fn join(
         return Ok(());
     }
     let was_member = known.is_some();
-    let is_subscribed = before.is_some_and(|before| covers(&before, &join.subscription));
+    drop(before);
+    let topics = prepare_join(session, led, group, &join.subscription).await?;
+    propose(led, group, &Command::Join { group: group.clone(), join, topics }).await?;
+    log_join(group, member, requested, was_member);
+    Ok(())
+}
+
+/// Resolves a joining member's subscription, and stores the start offsets of its new partitions.
+pub(super) async fn prepare_join(
+    session: &Session,
+    led: &LocalCoordinator,
+    group: &GroupName,
+    subscription: &Subscription,
+) -> Result<Topics, Error> {
+    let before = led.coordinator.group(group.as_str());
+    // The join would be rejected as well, but the start offsets must not be stored first.
+    before.as_deref().map_or(Ok(()), Group::check_no_classic_members).map_err(rejected)?;
+    let is_subscribed = before.is_some_and(|before| covers(&before, subscription));
     // A new leader's metadata may be older than the topics that its groups already know.
     let (id, term) = (led.coordinator.id(), led.leadership.term);
     if !session.core.sessions.has_caught_up(id, term) {
@@ -224,13 +242,11 @@ async fn join(
         let _ = timeout_at(deadline, led.cluster.catch_up_in_memory(deadline)).await;
     }
     let machine = led.cluster.machine();
-    let pattern = join.subscription.pattern.as_deref();
-    let topics = resolve(&machine, join.subscription.topics.iter(), pattern.into_iter());
+    let pattern = subscription.pattern.as_deref();
+    let topics = resolve(&machine, subscription.topics.iter(), pattern.into_iter());
     let started = start_new_partitions(session, led, group, &machine, &topics).await;
     started.map_err(|err| command_error(led, group, err))?;
-    propose(led, group, &Command::Join { group: group.clone(), join, topics }).await?;
-    log_join(group, member, requested, was_member);
-    Ok(())
+    Ok(topics)
 }
 
 /// Whether members of `group` already subscribe to every name and the pattern of `subscription`.

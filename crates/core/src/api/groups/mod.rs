@@ -1,9 +1,10 @@
 //! Consumer groups. Any broker accepts a call and forwards it to the leader of the group's
-//! coordinator.
+//! coordinator. The calls of Kafka clients are in [`kafka`].
 
 mod commit;
 mod describe;
 mod heartbeat;
+pub mod kafka;
 mod offsets;
 mod route;
 mod subscribe;

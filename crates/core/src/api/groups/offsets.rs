@@ -8,10 +8,11 @@ use tidelog_proto::v1::{
 };
 use tidelog_state::group::{Command, Group};
 use tidelog_state::metadata::TopicState;
-use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId, TopicName};
 use tracing::info;
 
 use super::heartbeat::committed_to_proto;
+use super::kafka::consumer_protocol;
 use super::route::Call;
 use super::{command_error, group_not_found, propose};
 use crate::api::{Session, at_most};
@@ -138,16 +139,17 @@ impl Call for DeleteOffsetsRequest {
     ) -> Result<DeleteOffsetsResponse, Error> {
         at_most(self.partitions.len(), limits::GROUP_OFFSETS_MAX, "partitions")?;
         let known = led.coordinator.group(group.as_str()).ok_or_else(|| group_not_found(group))?;
+        let classic = classic_subscriptions(&known)?;
         let mut deleted = BTreeSet::new();
         let check = |at: Result<RaftGroupId, Error>| {
             let at = at?;
             let name = known.topic_name(at.topic);
-            if let Some(name) = name.filter(|name| known.subscribes(name)) {
-                let message = format!(
-                    "cannot delete the offsets while a member of group {group} subscribes to \
-                 topic {name}"
-                );
-                return Err(Error::new(ErrorCode::GroupSubscribedToTopic, message));
+            if let Some(name) = name.filter(|name| is_subscribed(&known, &classic, name)) {
+                    let message = format!(
+                        "cannot delete the offsets while a member of group {group} subscribes to \
+                     topic {name}"
+                    );
+                    return Err(Error::new(ErrorCode::GroupSubscribedToTopic, message));
             }
             deleted.insert((at.topic, at.partition));
             Ok(())
@@ -170,6 +172,25 @@ impl Call for DeleteOffsetsRequest {
         };
         Ok(DeleteOffsetsResponse { results: checked.into_iter().map(result).collect() })
     }
+}
+
+/// The topics that the group's classic members subscribe to. Fails if that cannot be known, for
+/// example because the members are Connect workers.
+pub(super) fn classic_subscriptions(group: &Group) -> Result<BTreeSet<&str>, Error> {
+    let mut topics = BTreeSet::new();
+    let Some(classic) = group.classic() else { return Ok(topics) };
+    for (_, member) in classic.members() {
+        topics.extend(consumer_protocol::subscription(classic, member).ok_or_else(|| {
+            let message = "cannot delete offsets while the group has members that are not consumers";
+            Error::new(ErrorCode::NonEmptyGroup, message)
+        })?);
+    }
+    Ok(topics)
+}
+
+/// Whether any member subscribes to the topic, given the group's [`classic_subscriptions`].
+pub(super) fn is_subscribed(group: &Group, classic: &BTreeSet<&str>, topic: &TopicName) -> bool {
+    classic.contains(topic.as_str()) || group.subscribes(topic)
 }
 
 /// Logs one line per topic whose offsets were deleted.

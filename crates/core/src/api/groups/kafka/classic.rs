@@ -1,0 +1,208 @@
+//! SyncGroup, Heartbeat and LeaveGroup: the calls of a classic member after it has joined.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use tidelog_state::group::{ClassicGroup, ClassicMember, Group, KafkaCommand, Phase};
+use tidelog_types::{ErrorCode, InstanceId, MemberId};
+use tracing::info;
+
+use super::local::{LocalGroup, instance_id, known_member_id, unknown_member};
+use super::{Response, consumer};
+use crate::auth::Operation;
+use crate::cluster::rejected;
+use crate::{Error, Session};
+
+/// A member, as a request names it.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberRef<'a> {
+    /// The member id. Empty if the request has none.
+    pub id: &'a str,
+    /// The instance id of a static member.
+    pub instance: Option<&'a str>,
+}
+
+/// A request for a member's assignment.
+#[derive(Clone, Debug)]
+pub struct ClassicSync<'a> {
+    /// The member.
+    pub member: MemberRef<'a>,
+    /// The generation that the member has joined.
+    pub generation: i32,
+    /// The kind of group that the member expects.
+    pub protocol_type: Option<&'a str>,
+    /// The protocol that the member expects.
+    pub protocol: Option<&'a str>,
+    /// From the group's leader, the assignment of each member id.
+    pub assignments: Vec<(String, Bytes)>,
+}
+
+/// The answer to a [`ClassicSync`].
+#[derive(Clone, Debug)]
+pub struct ClassicAssignment {
+    /// The kind of group.
+    pub protocol_type: String,
+    /// The protocol of the generation.
+    pub protocol: String,
+    /// The bytes that the group's leader sent for this member.
+    pub assignment: Bytes,
+}
+
+impl Session {
+    /// Waits for the member's assignment. The group's leader brings the assignments of all members.
+    #[inline(never)]
+    pub fn sync_classic_group<'a>(
+        &'a self,
+        group: &'a str,
+        request: ClassicSync<'a>,
+    ) -> Response<'a, ClassicAssignment> {
+        Box::pin(async move { sync(&LocalGroup::open(self, Operation::Read, group)?, request).await })
+    }
+
+    /// Keeps a classic member alive. Fails with `REBALANCE_IN_PROGRESS` if it has to rejoin.
+    #[inline(never)]
+    pub fn classic_heartbeat<'a>(
+        &'a self,
+        group: &'a str,
+        member: MemberRef<'a>,
+        generation: i32,
+    ) -> Response<'a, ()> {
+        Box::pin(async move {
+            let group = LocalGroup::open(self, Operation::Read, group)?;
+            let (id, instance) = (known_member_id(member.id)?, instance_id(member.instance)?);
+            let phase = |known: Option<&Group>| {
+                in_generation(known, &id, instance.as_ref(), generation).map(ClassicGroup::phase)
+            };
+            let phase = group.check(phase).await?;
+            group.record_heartbeat(&id);
+            if phase == Phase::Preparing { Err(rebalancing()) } else { Ok(()) }
+        })
+    }
+
+    /// Removes members, and returns one result for each. Admin tools also use this call, and may
+    /// name a static member by its instance id alone.
+    #[inline(never)]
+    pub fn remove_kafka_members<'a>(
+        &'a self,
+        group: &'a str,
+        members: &'a [MemberRef<'a>],
+    ) -> Response<'a, Vec<Result<(), Error>>> {
+        Box::pin(async move { leave(&LocalGroup::open(self, Operation::Read, group)?, members).await })
+    }
+}
+
+/// Looks up the classic member that sent a request.
+pub(super) fn identify<'a>(
+    group: Option<&'a Group>,
+    id: &MemberId,
+    instance: Option<&InstanceId>,
+) -> Result<(&'a ClassicGroup, &'a ClassicMember), Error> {
+    let classic = group.and_then(Group::classic).ok_or_else(|| unknown_member(id))?;
+    Ok((classic, classic.identify(id.as_str(), instance).map_err(rejected)?))
+}
+
+/// Checks that the member belongs to the group's current generation.
+fn in_generation<'a>(
+    group: Option<&'a Group>,
+    id: &MemberId,
+    instance: Option<&InstanceId>,
+    generation: i32,
+) -> Result<&'a ClassicGroup, Error> {
+    let (classic, _) = identify(group, id, instance)?;
+    classic.check_generation(generation.try_into().ok()).map_err(rejected)?;
+    Ok(classic)
+}
+
+async fn sync(group: &LocalGroup<'_>, request: ClassicSync<'_>) -> Result<ClassicAssignment, Error> {
+    let (id, instance) = (known_member_id(request.member.id)?, instance_id(request.member.instance)?);
+    let check = |known: Option<&Group>| {
+        let classic = in_generation(known, &id, instance.as_ref(), request.generation)?;
+        check_protocol(classic, &request)?;
+        let assigns = classic.phase() == Phase::Completing && classic.leader() == Some(&id);
+        let of_member = |(id, assignment): &(String, Bytes)| {
+            classic.member(id)?;
+            Some((MemberId::new(id).ok()?, assignment.clone()))
+        };
+        let assignments = assigns.then(|| request.assignments.iter().filter_map(of_member).collect());
+        Ok((classic.generation(), assignments))
+    };
+    let (generation, assignments) = group.check(check).await?;
+    if let Some(assignments) = assignments {
+        group.record_heartbeat(&id);
+        let member = id.clone();
+        group.propose(KafkaCommand::ClassicSync { member, generation, assignments }).await?;
+        let members = group.read(|known| known.map_or(0, Group::member_count));
+        info!(group = %group.name, generation, members, "the group's leader sent its assignment");
+    }
+    let poll = |known: Option<&Group>| {
+        let (classic, member) = identify(known, &id, instance.as_ref())?;
+        if classic.generation() != generation || classic.phase() == Phase::Preparing {
+            return Err(rebalancing());
+        }
+        Ok((classic.phase() == Phase::Stable).then(|| ClassicAssignment {
+            protocol_type: classic.protocol_type().to_owned(),
+            protocol: classic.protocol().unwrap_or_default().to_owned(),
+            assignment: member.assignment.clone(),
+        }))
+    };
+    group.park(&id, poll).await
+}
+
+fn check_protocol(classic: &ClassicGroup, request: &ClassicSync<'_>) -> Result<(), Error> {
+    if request.protocol_type.is_none_or(|it| it == classic.protocol_type())
+        && request.protocol.is_none_or(|it| Some(it) == classic.protocol())
+    {
+        return Ok(());
+    }
+    let message = "the member expects another protocol than the group uses";
+    Err(Error::new(ErrorCode::InconsistentGroupProtocol, message))
+}
+
+fn rebalancing() -> Error {
+    Error::new(ErrorCode::RebalanceInProgress, "the group is rebalancing: rejoin it")
+}
+
+async fn leave(
+    group: &LocalGroup<'_>,
+    members: &[MemberRef<'_>],
+) -> Result<Vec<Result<(), Error>>, Error> {
+    group.linearize().await?;
+    let (found, is_classic) = group.read(|known| {
+        let found = members.iter().map(|member| find_leaving(group, known, *member));
+        (found.collect::<Vec<_>>(), known.and_then(Group::classic).is_some())
+    });
+    let ids: BTreeSet<_> = found.iter().flatten().flatten().cloned().collect();
+    if !is_classic {
+        for id in &ids {
+            consumer::remove(group, id).await?;
+        }
+    } else if !ids.is_empty() {
+        group.propose(KafkaCommand::ClassicLeave { members: ids.clone() }).await?;
+        ids.iter().for_each(|member| info!(group = %group.name, %member, "member left the group"));
+    }
+    Ok(found.into_iter().map(|found| found.map(drop)).collect())
+}
+
+/// The member to remove, or `None` if its id was only pending.
+fn find_leaving(
+    group: &LocalGroup<'_>,
+    known: Option<&Group>,
+    member: MemberRef<'_>,
+) -> Result<Option<MemberId>, Error> {
+    let instance = instance_id(member.instance)?;
+    if let ("", Some(instance), Some(known)) = (member.id, &instance, known) {
+        let assigned = known.members().find(|(_, it)| it.instance.as_ref() == Some(instance));
+        let classic = known.classic().and_then(|classic| classic.static_member(instance));
+        if let Some(id) = classic.or(assigned.map(|(id, _)| id)) {
+            return Ok(Some(id.clone()));
+        }
+    }
+    let id = known_member_id(member.id)?;
+    if group.memory(|it| it.pending.take(&group.name, &id)) {
+        return Ok(None);
+    }
+    if known.is_none_or(|known| known.member(id.as_str()).is_none()) {
+        identify(known, &id, instance.as_ref())?;
+    }
+    Ok(Some(id))
+}

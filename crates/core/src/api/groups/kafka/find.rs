@@ -1,0 +1,105 @@
+//! Tells a Kafka client which broker leads its group's coordinator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId};
+use tokio::time::{Instant, sleep};
+
+use crate::api::groups::group_name;
+use crate::auth::{Operation, Resource};
+use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, rejected};
+use crate::coordinator::create_coordinators;
+use crate::{Error, Session};
+
+/// How long a request waits for an election. That is usually faster than the client's backoff.
+const ELECTION_WAIT: Duration = Duration::from_secs(1);
+
+/// The delay before looking for a leader again.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// The broker that leads a group's coordinator, and the address of its Kafka listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CoordinatorAddress {
+    /// The broker.
+    pub broker: BrokerId,
+    /// The advertised host name or IP address.
+    pub host: String,
+    /// The advertised port.
+    pub port: u16,
+}
+
+impl Session {
+    /// Finds the coordinator of each group, and creates the coordinators on first use.
+    #[inline(never)]
+    pub fn find_group_coordinators<'a>(
+        &'a self,
+        groups: &'a [String],
+    ) -> BoxFuture<'a, Vec<Result<CoordinatorAddress, Error>>> {
+        Box::pin(async move {
+            // Shared by all groups, so that a long list does not multiply the waits.
+            let mut prepared = None;
+            let mut found = Vec::with_capacity(groups.len());
+            for group in groups {
+                found.push(find(self, group, &mut prepared).await);
+            }
+            found
+        })
+    }
+}
+
+/// The cluster once it has coordinators, and how long to wait for their leaders.
+type Prepared = Result<(Arc<Cluster>, Instant), Error>;
+
+async fn find(
+    session: &Session,
+    group: &str,
+    prepared: &mut Option<Prepared>,
+) -> Result<CoordinatorAddress, Error> {
+    session.authorize(Operation::Describe, Resource::Group(group))?;
+    let group = group_name(group)?;
+    let (cluster, deadline) = match prepared {
+        Some(prepared) => prepared.clone()?,
+        None => prepared.insert(prepare(session).await).clone()?,
+    };
+    let unavailable = |reason: &str| {
+        let message = format!("the coordinator of group {group} {reason}");
+        Error::new(ErrorCode::CoordinatorNotAvailable, message)
+    };
+    let broker = loop {
+        match cluster.coordinator_of(&group).and_then(|id| live_leader(&cluster, id)) {
+            Some(broker) => break broker,
+            None if Instant::now() >= deadline => return Err(unavailable("has no leader")),
+            None => sleep(RETRY_DELAY).await,
+        }
+    };
+    let machine = cluster.machine();
+    let address = machine.broker(broker).and_then(|it| it.address("kafka"));
+    let address = address
+        .ok_or_else(|| unavailable(&format!("is on broker {broker}, which has no Kafka listener")))?;
+    Ok(CoordinatorAddress { broker, host: address.host.clone(), port: address.port })
+}
+
+async fn prepare(session: &Session) -> Prepared {
+    let cluster = session.core.cluster()?;
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    if cluster.machine().feature_level() < FeatureLevel::KAFKA {
+        cluster.catch_up(deadline).await?;
+        cluster.machine().require(FeatureLevel::KAFKA, "a Kafka consumer group").map_err(rejected)?;
+    }
+    // Creating them fails while the cluster has too few brokers, for example. The client retries.
+    let created = create_coordinators(&session.core, &cluster, deadline).await;
+    created.map_err(|err| Error::new(ErrorCode::CoordinatorNotAvailable, err.message))?;
+    Ok((cluster, Instant::now() + ELECTION_WAIT))
+}
+
+/// The coordinator's leader, unless it is unreachable, or is this broker and cannot serve yet.
+pub(super) fn live_leader(cluster: &Arc<Cluster>, coordinator: RaftGroupId) -> Option<BrokerId> {
+    if cluster.led_coordinator(coordinator).is_some() {
+        return Some(cluster.me.broker);
+    }
+    let (leader, _) = cluster.leader_of(coordinator)?;
+    (leader != cluster.me && cluster.live_brokers().contains(&leader.broker))
+        .then_some(leader.broker)
+}

@@ -1,0 +1,57 @@
+//! The consumer group calls of Kafka clients, with plain types in place of the wire messages.
+//!
+//! Unlike native calls, these are never forwarded. The client asks any broker for the leader of its
+//! group's coordinator (`find`), and gets `NOT_COORDINATOR` from every other broker.
+//!
+//! | Module | Calls |
+//! |---|---|
+//! | `join`, `classic` | the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup |
+//! | `consumer` | the heartbeat of KIP-848 |
+//! | `offsets` | committing, fetching and deleting offsets |
+//! | `describe` | listing, describing and deleting groups |
+//!
+//! # Invariants
+//!
+//! - A call that can fail because of a timeout or a change of leader fails with a retriable error.
+//! - A client is told that its membership has ended only after a quorum confirmed the leader. A
+//!   deposed leader would otherwise cause a rebalance that the group does not need.
+
+mod classic;
+mod consumer;
+pub(super) mod consumer_protocol;
+mod describe;
+mod find;
+mod join;
+mod local;
+mod offsets;
+
+use futures_util::future::BoxFuture;
+
+pub use classic::{ClassicAssignment, ClassicSync, MemberRef};
+pub use consumer::{ConsumerAssignment, ConsumerHeartbeat};
+pub use describe::{
+    GroupDescription, GroupKind, GroupState, GroupSummary, MemberDescription, TopicPartitions,
+};
+pub use find::CoordinatorAddress;
+pub use join::{ClassicJoin, Generation, GenerationMember, JoinOutcome};
+pub use offsets::{ByTopic, KafkaOffset};
+
+use crate::Error;
+
+/// The futures are boxed so that they are compiled here, and not again in the front end.
+type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
+
+/// How a client describes itself. The group stores it for display.
+#[derive(Clone, Copy, Debug)]
+pub struct Client<'a> {
+    /// The client's name.
+    pub id: &'a str,
+    /// The client's address.
+    pub host: &'a str,
+}
+
+/// The longest prefix of `text` that has at most `bytes` bytes.
+fn truncate(text: &str, bytes: usize) -> &str {
+    let end = (0..=bytes.min(text.len())).rev().find(|end| text.is_char_boundary(*end));
+    &text[..end.unwrap_or(0)]
+}

@@ -1,0 +1,248 @@
+//! OffsetCommit, OffsetFetch and OffsetDelete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tidelog_state::group::{
+    Command, Committed, Group, KafkaCommand, OFFSET_METADATA_BYTES_MAX, OffsetChange, Outcome,
+};
+use tidelog_state::metadata::{Machine, Topic};
+use tidelog_types::{ErrorCode, MemberId, Offset, PartitionId, TopicId, TopicName};
+use tracing::info;
+
+use super::local::{LocalGroup, instance_id};
+use super::{MemberRef, Response};
+use crate::api::groups::group_not_found;
+use crate::api::groups::offsets::{all_offsets, classic_subscriptions, is_subscribed};
+use crate::auth::{Operation, Resource};
+use crate::{Error, Session};
+
+/// The most offsets in one command. With the longest metadata, they still fit into a log entry.
+const COMMAND_OFFSETS_MAX: usize = 1_500;
+
+/// One value per partition, grouped by topic name and then listed by partition number.
+pub type ByTopic<T> = Vec<(String, Vec<(i32, T)>)>;
+
+/// A committed offset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KafkaOffset {
+    /// The offset of the next record to process. Committing a negative one deletes the offset.
+    pub offset: i64,
+    /// The leader epoch of the last processed record, or -1.
+    pub leader_epoch: i32,
+    /// Arbitrary text that the client stores with the offset.
+    pub metadata: String,
+}
+
+/// The result for one partition. It is only a code, because a request can name very many.
+type PartitionResult<T> = Result<T, ErrorCode>;
+
+impl Session {
+    /// Commits offsets, and returns one result per partition, in order. `generation` is the classic
+    /// generation or the member epoch, and is negative if the caller is not a member.
+    #[inline(never)]
+    pub fn commit_kafka_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        member: MemberRef<'a>,
+        generation: i32,
+        offsets: &'a ByTopic<KafkaOffset>,
+    ) -> Response<'a, Vec<PartitionResult<()>>> {
+        Box::pin(async move {
+            let group = LocalGroup::open(self, Operation::Read, group)?;
+            commit(&group, member, generation, offsets).await
+        })
+    }
+
+    /// Returns the committed offsets of the partitions, in order, or all of the group's for `None`.
+    /// An unknown group, topic or partition is not an error: it has no committed offset.
+    #[inline(never)]
+    pub fn fetch_kafka_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        partitions: Option<&'a ByTopic<()>>,
+    ) -> Response<'a, ByTopic<PartitionResult<Option<KafkaOffset>>>> {
+        Box::pin(async move {
+            let group = LocalGroup::open(self, Operation::Describe, group)?;
+            group.linearize().await?;
+            match partitions {
+                Some(partitions) => fetch(&group, partitions).await,
+                None => fetch_all(&group).await,
+            }
+        })
+    }
+
+    /// Deletes committed offsets, and returns one result per partition, in order.
+    #[inline(never)]
+    pub fn delete_kafka_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        partitions: &'a ByTopic<()>,
+    ) -> Response<'a, Vec<PartitionResult<()>>> {
+        Box::pin(async move { delete(&LocalGroup::open(self, Operation::Delete, group)?, partitions).await })
+    }
+}
+
+async fn commit(
+    group: &LocalGroup<'_>,
+    member: MemberRef<'_>,
+    generation: i32,
+    offsets: &ByTopic<KafkaOffset>,
+) -> Result<Vec<PartitionResult<()>>, Error> {
+    let (id, instance) = (MemberId::new(member.id).ok(), instance_id(member.instance)?);
+    let found = resolve(group, Operation::Read, offsets).await?;
+    let (mut results, mut valid) = (Vec::new(), Vec::new());
+    for (found, (_, offset)) in found.into_iter().zip(offsets.iter().flat_map(|(_, it)| it)) {
+        match found.and_then(|found| offset_change(found, offset)) {
+            Ok(change) => {
+                valid.push((results.len(), change));
+                results.push(Ok(()));
+            }
+            Err(code) => results.push(Err(code)),
+        }
+    }
+    for chunk in valid.chunks(COMMAND_OFFSETS_MAX) {
+        let command = KafkaCommand::Commit {
+            member: id.clone(),
+            instance: instance.clone(),
+            generation: generation.try_into().ok(),
+            offsets: chunk.iter().map(|(_, change)| change.clone()).collect(),
+        };
+        let Outcome::Committed(stored) = group.propose(command).await? else {
+            unreachable!("a commit returns one result per offset");
+        };
+        for ((index, _), stored) in chunk.iter().zip(stored) {
+            results[*index] = stored.map(drop).map_err(|rejection| rejection.code);
+        }
+    }
+    // As in Kafka, a commit shows that the member is alive.
+    if let Some(id) = id.filter(|_| !valid.is_empty()) {
+        group.record_heartbeat(&id);
+    }
+    Ok(results)
+}
+
+fn offset_change(found: Found, offset: &KafkaOffset) -> PartitionResult<OffsetChange> {
+    if offset.metadata.len() > OFFSET_METADATA_BYTES_MAX {
+        return Err(ErrorCode::InvalidCommitOffsetSize);
+    }
+    Ok(OffsetChange {
+        topic: found.topic,
+        name: found.name,
+        partition: found.partition,
+        offset: Offset(offset.offset as u64),
+        leader_epoch: Some(offset.leader_epoch).filter(|epoch| *epoch >= 0),
+        metadata: offset.metadata.clone(),
+    })
+}
+
+async fn fetch(
+    group: &LocalGroup<'_>,
+    requested: &ByTopic<()>,
+) -> Result<ByTopic<PartitionResult<Option<KafkaOffset>>>, Error> {
+    let mut found = resolve(group, Operation::Describe, requested).await?.into_iter();
+    let offset = |committed: &Committed| KafkaOffset {
+        offset: committed.offset.to_wire(),
+        leader_epoch: committed.leader_epoch.unwrap_or(-1),
+        metadata: committed.metadata.clone(),
+    };
+    Ok(group.read(|known| {
+        let look_up = |found: PartitionResult<Found>| match found {
+            Ok(at) => Ok(known.and_then(|it| it.committed(at.topic, at.partition)).map(offset)),
+            Err(ErrorCode::UnknownTopicOrPartition) => Ok(None),
+            Err(code) => Err(code),
+        };
+        let of_topic = |(topic, partitions): &(String, Vec<(i32, ())>)| {
+            let numbers = partitions.iter().map(|(number, ())| *number);
+            (topic.clone(), numbers.zip(found.by_ref().map(look_up)).collect())
+        };
+        requested.iter().map(of_topic).collect()
+    }))
+}
+
+async fn fetch_all(
+    group: &LocalGroup<'_>,
+) -> Result<ByTopic<PartitionResult<Option<KafkaOffset>>>, Error> {
+    let Some(known) = group.led.coordinator.group(group.name.as_str()) else { return Ok(Vec::new()) };
+    let mut topics: BTreeMap<String, Vec<_>> = BTreeMap::new();
+    for stored in all_offsets(&group.led, &known).await? {
+        let offset = stored.committed.map(|it| KafkaOffset {
+            offset: it.offset,
+            leader_epoch: it.leader_epoch,
+            metadata: it.metadata,
+        });
+        topics.entry(stored.topic).or_default().push((stored.partition as i32, Ok(offset)));
+    }
+    topics.retain(|topic, _| group.session.may_describe(Resource::Topic(topic)));
+    Ok(topics.into_iter().collect())
+}
+
+async fn delete(
+    group: &LocalGroup<'_>,
+    requested: &ByTopic<()>,
+) -> Result<Vec<PartitionResult<()>>, Error> {
+    let found = resolve(group, Operation::Read, requested).await?;
+    group.linearize().await?;
+    let mut partitions = BTreeSet::new();
+    let results = group.read(|known: Option<&Group>| {
+        let known = known.ok_or_else(|| group_not_found(&group.name))?;
+        let classic = classic_subscriptions(known)?;
+        let check = |found: PartitionResult<Found>| {
+            let found = found?;
+            if is_subscribed(known, &classic, &found.name) {
+                return Err(ErrorCode::GroupSubscribedToTopic);
+            }
+            partitions.insert((found.topic, found.partition));
+            Ok(())
+        };
+        Ok::<_, Error>(found.into_iter().map(check).collect())
+    })?;
+    if !partitions.is_empty() {
+        let count = partitions.len();
+        group.propose_native(Command::DeleteOffsets { group: group.name.clone(), partitions }).await?;
+        info!(group = %group.name, partitions = count, "group offsets deleted");
+    }
+    Ok(results)
+}
+
+/// A partition that exists.
+struct Found {
+    topic: TopicId,
+    name: TopicName,
+    partition: PartitionId,
+}
+
+/// Authorizes and looks up each partition, in order. If one is unknown, refreshes the metadata
+/// once: reporting no offset for a new topic would make a consumer reset its position.
+async fn resolve<T>(
+    group: &LocalGroup<'_>,
+    operation: Operation,
+    requested: &ByTopic<T>,
+) -> Result<Vec<PartitionResult<Found>>, Error> {
+    let cluster = &group.led.cluster;
+    let find_all = |machine: &Machine| {
+        let mut found = Vec::new();
+        for (name, partitions) in requested {
+            let topic = match group.session.authorize(operation, Resource::Topic(name)) {
+                Ok(()) => Ok(machine.topic_by_name(name).filter(|it| !it.id.is_internal())),
+                Err(_) => Err(ErrorCode::TopicAuthorizationFailed),
+            };
+            found.extend(partitions.iter().map(|(number, _)| find(topic?, *number)));
+        }
+        found
+    };
+    let found = find_all(&cluster.machine());
+    if !found.iter().any(|it| matches!(it, Err(ErrorCode::UnknownTopicOrPartition))) {
+        return Ok(found);
+    }
+    cluster.refresh().await?;
+    Ok(find_all(&cluster.machine()))
+}
+
+fn find(topic: Option<&Topic>, number: i32) -> PartitionResult<Found> {
+    match (topic, u32::try_from(number)) {
+        (Some(topic), Ok(number)) if (number as usize) < topic.partitions.len() => {
+            Ok(Found { topic: topic.id, name: topic.name.clone(), partition: PartitionId(number) })
+        }
+        _ => Err(ErrorCode::UnknownTopicOrPartition),
+    }
+}

@@ -1,0 +1,108 @@
+//! Decides when a KIP-848 consumer has released a revoked partition.
+//!
+//! The consumer reports the partitions that it owns, but only when they change, and without saying
+//! which assignment it has seen. A report that lacks a partition can therefore mean that the
+//! consumer has not *started* on it yet. The leader remembers what it sent in order to tell the two
+//! cases apart.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tidelog_types::{PartitionId, TopicId};
+use tokio::time::Instant;
+
+type Partitions = BTreeSet<(TopicId, PartitionId)>;
+
+/// How long the leader waits for a report that may never come before it asks for one.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What the leader and one consumer have told each other.
+#[derive(Debug)]
+pub(crate) struct Delivery {
+    /// The assignment in the last response.
+    sent: Partitions,
+    /// The partitions in the last report.
+    reported: Partitions,
+    /// `reported`, the assignment that was sent before that report, and all that were sent since.
+    may_own: Partitions,
+    /// When `sent` last changed, or the leader last asked for a report.
+    since: Instant,
+}
+
+impl Delivery {
+    /// Starts with a consumer that may own `holdings`.
+    pub(crate) fn new(holdings: Partitions) -> Self {
+        let (sent, reported) = Default::default();
+        Self { sent, reported, may_own: holdings, since: Instant::now() }
+    }
+
+    /// The partitions that the consumer may be processing. Any other can go to its next owner.
+    pub(crate) const fn may_own(&self) -> &Partitions {
+        &self.may_own
+    }
+
+    /// Records the partitions that the consumer says it owns.
+    pub(crate) fn record_report(&mut self, owned: Partitions) {
+        self.may_own = owned.union(&self.sent).copied().collect();
+        self.reported = owned;
+    }
+
+    /// Records the assignment of a response.
+    pub(crate) fn record_sent(&mut self, assignment: &Partitions) {
+        if self.sent != *assignment {
+            self.may_own.extend(assignment);
+            self.sent.clone_from(assignment);
+            self.since = Instant::now();
+        }
+    }
+
+    /// Whether to ask the consumer for a report. If the response that granted a revoked partition
+    /// was lost, the consumer has nothing to release and would never send one by itself.
+    pub(crate) fn needs_report(&mut self, revoking: &Partitions) -> bool {
+        let is_unconfirmed = |partition| {
+            self.may_own.contains(partition)
+                && !self.sent.contains(partition)
+                && !self.reported.contains(partition)
+        };
+        let is_due = self.since.elapsed() > REPORT_TIMEOUT && revoking.iter().any(is_unconfirmed);
+        if is_due {
+            self.since = Instant::now();
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(numbers: &[u32]) -> Partitions {
+        numbers.iter().map(|number| (TopicId(300), PartitionId(*number))).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_report_releases_a_partition_only_after_the_consumer_was_told() {
+        let mut delivery = Delivery::new(set(&[]));
+        delivery.record_sent(&set(&[0, 1]));
+        delivery.record_report(set(&[]));
+        assert_eq!(*delivery.may_own(), set(&[0, 1]), "it may be about to start");
+        delivery.record_sent(&set(&[0]));
+        assert_eq!(*delivery.may_own(), set(&[0, 1]));
+        delivery.record_report(set(&[0]));
+        assert_eq!(*delivery.may_own(), set(&[0]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_leader_asks_for_a_report_if_a_grant_may_have_been_lost() {
+        let mut delivery = Delivery::new(set(&[0, 1]));
+        delivery.record_sent(&set(&[0]));
+        assert!(!delivery.needs_report(&set(&[1])));
+        tokio::time::advance(REPORT_TIMEOUT * 2).await;
+        assert!(delivery.needs_report(&set(&[1])));
+        assert!(!delivery.needs_report(&set(&[1])), "it has just asked");
+
+        delivery.record_report(set(&[0, 1]));
+        tokio::time::advance(REPORT_TIMEOUT * 2).await;
+        assert!(!delivery.needs_report(&set(&[1])), "the consumer is only slow");
+    }
+}

@@ -1,0 +1,38 @@
+//! What a coordinator's leader keeps in memory for Kafka clients.
+//!
+//! None of it is replicated, and a new term starts without it. That restarts the timers, makes a
+//! pending member ask for another id, and at worst costs a KIP-848 consumer one more heartbeat.
+
+mod delivery;
+mod pending;
+mod timers;
+
+use std::collections::BTreeMap;
+
+use tidelog_types::{GroupName, MemberId};
+
+pub(crate) use delivery::Delivery;
+use pending::PendingMembers;
+pub(super) use timers::due_commands;
+use timers::Timer;
+
+/// The unreplicated Kafka state of one coordinator in one term.
+#[derive(Debug, Default)]
+pub(crate) struct KafkaMemory {
+    pub(crate) pending: PendingMembers,
+    pub(crate) deliveries: BTreeMap<(GroupName, MemberId), Delivery>,
+    timers: BTreeMap<GroupName, Timer>,
+}
+
+impl KafkaMemory {
+    /// Restarts the timers of all groups.
+    pub(super) fn reset_timers(&mut self) {
+        self.timers.clear();
+    }
+
+    /// Drops expired member ids, and the state of members that are not `here` any more.
+    pub(super) fn retain(&mut self, here: impl Fn(&GroupName, &MemberId) -> bool) {
+        self.pending.expire();
+        self.deliveries.retain(|(group, member), _| here(group, member));
+    }
+}
