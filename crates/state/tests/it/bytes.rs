@@ -410,7 +410,7 @@ fn group_commands_in_turn() -> Vec<group::Command> {
 
 /// Checks that truncated, extended or corrupted bytes decode to an error or another value, and
 /// never panic.
-fn survives_corruption<T: std::fmt::Debug>(
+pub(crate) fn survives_corruption<T: std::fmt::Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
 ) {

@@ -7,6 +7,7 @@ mod assign;
 mod bytes;
 mod dice;
 mod golden;
+mod group_kafka;
 mod group_model;
 mod group_rules;
 mod group_scripts;
