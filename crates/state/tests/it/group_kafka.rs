@@ -17,7 +17,7 @@ use tidelog_types::{
 };
 
 use crate::bytes::survives_corruption;
-use crate::dice::Dice;
+use crate::dice::{Dice, seeds};
 use crate::golden::{check, hex};
 
 const ORDERS: TopicId = TopicId(300);
@@ -347,14 +347,14 @@ fn a_seek_is_rejected_only_for_partitions_of_kafka_consumers() {
 fn random_commands_keep_the_invariants() {
     let members = ["a", "b", "c/1", "c/2", "d/1"];
     let protocols: [&[&str]; 3] = [&["range"], &["sticky", "range"], &["sticky"]];
-    for seed in 0..100 {
-        let (mut dice, mut group) = (Dice::new(seed), Fixture::default());
+    for seed in seeds(100) {
+        let (mut dice, mut group) = (Dice(seed), Fixture::default());
         for _ in 0..200 {
-            let member = members[dice.below(5) as usize];
+            let member = members[dice.below(5)];
             let classic = group.0.group("g").and_then(|group| group.classic());
             let generation = classic.map_or(1, ClassicGroup::generation);
             let command = match dice.below(14) {
-                0..=3 => join_with(member, dice.one_in(2), protocols[dice.below(3) as usize], b""),
+                0..=3 => join_with(member, dice.one_in(2), protocols[dice.below(3)], b""),
                 4 => KafkaCommand::CompleteJoin { generation },
                 5 | 6 => sync(member, generation, &members),
                 7 => leave(member),

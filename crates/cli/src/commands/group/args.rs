@@ -45,9 +45,9 @@ pub(crate) struct DescribeArgs {
 /// Arguments of `group seek`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "You don't need to stop the members. Each one is assigned its partitions again \
+    after_help = "You don't need to stop native members. Each one is assigned its partitions again \
         and resumes from the new offsets; it can no longer commit records that it was processing. \
-        With --topic, a group that does not exist is created."
+        Kafka consumers must be stopped first. With --topic, a group that does not exist is created."
 )]
 pub(crate) struct SeekArgs {
     /// ID of the group

@@ -270,9 +270,10 @@ async fn acknowledge(
             owned.retain(|partition| member.holdings.contains_key(partition));
             delivery.record_report(owned);
         } else if delivery.needs_report(&revoking) {
-            // After any error, a consumer sends all fields again.
+            // A consumer sends all fields again after it has looked up its coordinator. Other errors
+            // make librdkafka repeat the same request.
             let message = "the coordinator needs to know which partitions the member owns";
-            return Err(Error::new(ErrorCode::CoordinatorLoadInProgress, message));
+            return Err(Error::new(ErrorCode::NotCoordinator, message));
         }
         Ok((!revoking.is_subset(delivery.may_own())).then(|| delivery.may_own().clone()))
     })??;

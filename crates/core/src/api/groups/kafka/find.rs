@@ -11,6 +11,7 @@ use crate::api::groups::group_name;
 use crate::auth::{Operation, Resource};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, rejected};
 use crate::coordinator::create_coordinators;
+use crate::network::Endpoint;
 use crate::{Error, Session};
 
 /// How long a request waits for an election. That is usually faster than the client's backoff.
@@ -75,7 +76,7 @@ async fn find(
         }
     };
     let machine = cluster.machine();
-    let address = machine.broker(broker).and_then(|it| it.address("kafka"));
+    let address = machine.broker(broker).and_then(|it| it.address(Endpoint::Kafka.as_str()));
     let address = address
         .ok_or_else(|| unavailable(&format!("is on broker {broker}, which has no Kafka listener")))?;
     Ok(CoordinatorAddress { broker, host: address.host.clone(), port: address.port })
