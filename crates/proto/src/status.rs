@@ -120,6 +120,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::RebalanceInProgress
         | ErrorCode::NonEmptyGroup
         | ErrorCode::FencedInstanceId
+        | ErrorCode::UnreleasedInstanceId
         | ErrorCode::FencedMemberEpoch
         | ErrorCode::StaleMemberEpoch
         | ErrorCode::GroupSubscribedToTopic

@@ -176,6 +176,8 @@ error_codes! {
     FencedLeaderEpoch = 74, "FENCED_LEADER_EPOCH", Redirect;
     /// The client's leader epoch is newer than the broker's.
     UnknownLeaderEpoch = 75, "UNKNOWN_LEADER_EPOCH", Retry;
+    /// Another static member with the same instance id is still running.
+    UnreleasedInstanceId = 111, "UNRELEASED_INSTANCE_ID", Invalid;
     /// The broker has no partition assignor with this name.
     UnsupportedAssignor = 112, "UNSUPPORTED_ASSIGNOR", Invalid;
 }

@@ -212,7 +212,7 @@ fn updated_settings(
                 instance: instance_id(request.member.instance)?,
                 client_id: truncate(request.client.id, CLIENT_ID_BYTES_MAX).to_owned(),
                 subscription: Subscription::default(),
-                session_timeout: clamp(group.session.core.kafka.group_session_timeout),
+                session_timeout: clamp(group.session.core.kafka.group_session_timeout.0),
                 rebalance_timeout: TIMEOUT_MAX,
             };
             (join, None)

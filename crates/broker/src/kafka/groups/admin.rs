@@ -1,0 +1,198 @@
+//! `ListGroups`, `DescribeGroups`, `ConsumerGroupDescribe` and `DeleteGroups`.
+
+use std::collections::BTreeSet;
+
+use tidelog_core::auth::Operation;
+use tidelog_core::kafka_groups::{
+    GroupDescription, GroupKind, GroupState, MemberDescription, TopicPartitions,
+};
+use tidelog_kafka::messages::delete_groups::DeletableGroupResult;
+use tidelog_kafka::messages::list_groups::ListedGroup;
+use tidelog_kafka::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest,
+    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest,
+    ListGroupsResponse, consumer_group_describe as consumer, describe_groups as classic,
+};
+use tidelog_kafka::{Uuid, code};
+
+use super::{distinct, error_code, result_code};
+use crate::kafka::Context;
+
+/// The `member_type` of a member whose partitions the coordinator assigns.
+const CONSUMER_MEMBER: i8 = 1;
+
+pub(in crate::kafka) async fn list_groups(cx: &Context, request: ListGroupsRequest) -> ListGroupsResponse {
+    let Ok(groups) = cx.session.list_kafka_groups() else {
+        return ListGroupsResponse { error_code: code::COORDINATOR_LOAD_IN_PROGRESS, ..Default::default() };
+    };
+    let (states, kinds) = (Filter::new(&request.states_filter), Filter::new(&request.types_filter));
+    let groups = groups.into_iter().filter_map(|group| {
+        let (state, kind) = (state_name(group.state), kind_name(group.kind));
+        (states.selects(state) && kinds.selects(kind)).then(|| ListedGroup {
+            group_id: group.id.to_string(),
+            protocol_type: group.protocol_type,
+            group_state: state.to_owned(),
+            group_type: kind.to_owned(),
+        })
+    });
+    ListGroupsResponse { groups: groups.collect(), ..Default::default() }
+}
+
+/// A set of names that ignores case. An empty filter selects every name.
+struct Filter(BTreeSet<String>);
+
+impl Filter {
+    fn new(names: &[String]) -> Self {
+        Self(names.iter().map(|name| name.trim().to_ascii_lowercase()).collect())
+    }
+
+    fn selects(&self, name: &str) -> bool {
+        self.0.is_empty() || self.0.contains(&name.to_ascii_lowercase())
+    }
+}
+
+pub(in crate::kafka) async fn describe_groups(
+    cx: &Context,
+    request: DescribeGroupsRequest,
+) -> DescribeGroupsResponse {
+    let mut groups = Vec::new();
+    for group_id in distinct(request.groups) {
+        groups.push(match cx.session.describe_kafka_group(&group_id).await {
+            Ok(group) => classic_group(group, request.include_authorized_operations),
+            Err(error) => {
+                let is_missing = error_code(&error) == code::GROUP_ID_NOT_FOUND;
+                classic::DescribedGroup {
+                    // Before version 6, a missing group is not an error (KIP-1043).
+                    error_code: if is_missing && cx.version < 6 { code::NONE } else { error_code(&error) },
+                    error_message: Some(error.message),
+                    group_id,
+                    group_state: if is_missing { "Dead" } else { "" }.to_owned(),
+                    ..Default::default()
+                }
+            }
+        });
+    }
+    DescribeGroupsResponse { groups, ..Default::default() }
+}
+
+/// Describes any group as a classic one. Kafka would hide a server-assigned group from tools that
+/// know only this API.
+fn classic_group(group: GroupDescription, with_operations: bool) -> classic::DescribedGroup {
+    let state = match group.summary.state {
+        GroupState::Reconciling => GroupState::CompletingRebalance,
+        state => state,
+    };
+    let members = group.members.into_iter().map(|member| classic::DescribedGroupMember {
+        member_id: member.id,
+        group_instance_id: member.instance,
+        client_id: member.client_id,
+        client_host: member.client_host,
+        member_metadata: member.metadata,
+        member_assignment: member.assignment,
+    });
+    classic::DescribedGroup {
+        group_id: group.summary.id.to_string(),
+        group_state: state_name(state).to_owned(),
+        protocol_type: group.summary.protocol_type,
+        protocol_data: group.protocol,
+        members: members.collect(),
+        authorized_operations: operation_bits(&group.operations, with_operations),
+        ..Default::default()
+    }
+}
+
+pub(in crate::kafka) async fn consumer_group_describe(
+    cx: &Context,
+    request: ConsumerGroupDescribeRequest,
+) -> ConsumerGroupDescribeResponse {
+    let mut groups = Vec::new();
+    for group_id in distinct(request.group_ids) {
+        let (error_code, message) = match cx.session.describe_kafka_group(&group_id).await {
+            Ok(group) if group.summary.kind == GroupKind::Consumer => {
+                groups.push(consumer_group(group, request.include_authorized_operations));
+                continue;
+            }
+            // This code makes an admin client fall back to DescribeGroups.
+            Ok(_) => (code::GROUP_ID_NOT_FOUND, format!("group {group_id} is a classic group")),
+            Err(error) => (error_code(&error), error.message),
+        };
+        let error_message = Some(message);
+        groups.push(consumer::DescribedGroup { error_code, error_message, group_id, ..Default::default() });
+    }
+    ConsumerGroupDescribeResponse { groups, ..Default::default() }
+}
+
+fn consumer_group(group: GroupDescription, with_operations: bool) -> consumer::DescribedGroup {
+    consumer::DescribedGroup {
+        group_id: group.summary.id.to_string(),
+        group_state: state_name(group.summary.state).to_owned(),
+        group_epoch: group.epoch,
+        // The command that changes a group also computes its assignment.
+        assignment_epoch: group.epoch,
+        assignor_name: group.protocol,
+        members: group.members.into_iter().map(consumer_member).collect(),
+        authorized_operations: operation_bits(&group.operations, with_operations),
+        ..Default::default()
+    }
+}
+
+fn consumer_member(member: MemberDescription) -> consumer::Member {
+    let assignment = |topics: Vec<TopicPartitions>| {
+        let topics = topics.into_iter().map(|topic| consumer::TopicPartitions {
+            topic_id: Uuid(topic.id.0),
+            topic_name: topic.name,
+            partitions: topic.partitions,
+        });
+        consumer::Assignment { topic_partitions: topics.collect() }
+    };
+    consumer::Member {
+        member_id: member.id,
+        instance_id: member.instance,
+        rack_id: None,
+        member_epoch: member.epoch,
+        client_id: member.client_id,
+        client_host: member.client_host,
+        subscribed_topic_names: member.topics,
+        subscribed_topic_regex: member.pattern,
+        assignment: assignment(member.owned),
+        target_assignment: assignment(member.target),
+        member_type: CONSUMER_MEMBER,
+    }
+}
+
+pub(in crate::kafka) async fn delete_groups(cx: &Context, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+    let mut results = Vec::new();
+    for group_id in distinct(request.groups_names) {
+        let error_code = result_code(&cx.session.delete_kafka_group(&group_id).await);
+        results.push(DeletableGroupResult { group_id, error_code });
+    }
+    DeleteGroupsResponse { results, ..Default::default() }
+}
+
+/// One bit per operation, numbered like Kafka's `AclOperation`. `i32::MIN` means "not requested".
+fn operation_bits(operations: &[Operation], is_requested: bool) -> i32 {
+    let bit = |operation: &Operation| match operation {
+        Operation::Read => 1 << 3,
+        Operation::Delete => 1 << 6,
+        Operation::Describe => 1 << 8,
+        _ => 0,
+    };
+    if is_requested { operations.iter().map(bit).sum() } else { i32::MIN }
+}
+
+const fn state_name(state: GroupState) -> &'static str {
+    match state {
+        GroupState::Empty => "Empty",
+        GroupState::PreparingRebalance => "PreparingRebalance",
+        GroupState::CompletingRebalance => "CompletingRebalance",
+        GroupState::Reconciling => "Reconciling",
+        GroupState::Stable => "Stable",
+    }
+}
+
+const fn kind_name(kind: GroupKind) -> &'static str {
+    match kind {
+        GroupKind::Classic => "classic",
+        GroupKind::Consumer => "consumer",
+    }
+}

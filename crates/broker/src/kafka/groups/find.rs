@@ -1,0 +1,61 @@
+//! `FindCoordinator`.
+
+use tidelog_kafka::code;
+use tidelog_kafka::messages::find_coordinator::Coordinator;
+use tidelog_kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
+
+use super::{distinct, error_code};
+use crate::kafka::Context;
+
+/// The key type of a consumer group.
+const GROUP: i8 = 0;
+/// The key type of a transactional id.
+const TRANSACTION: i8 = 1;
+
+pub(in crate::kafka) async fn find_coordinator(
+    cx: &Context,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let keys = if cx.version >= 4 { distinct(request.coordinator_keys) } else { vec![request.key] };
+    let mut coordinators = match request.key_type {
+        GROUP => find_groups(cx, keys).await,
+        TRANSACTION => unsupported(keys, "Tidelog does not support transactions: unset transactional.id"),
+        _ => unsupported(keys, "Tidelog has coordinators only for consumer groups"),
+    };
+    match coordinators.pop_if(|_| cx.version < 4) {
+        Some(Coordinator { node_id, host, port, error_code, error_message, .. }) => {
+            FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
+        }
+        None => FindCoordinatorResponse { coordinators, ..Default::default() },
+    }
+}
+
+async fn find_groups(cx: &Context, groups: Vec<String>) -> Vec<Coordinator> {
+    let found = cx.session.find_group_coordinators(&groups).await;
+    let coordinators = groups.into_iter().zip(found).map(|(key, found)| match found {
+        Ok(at) => Coordinator {
+            key,
+            node_id: at.broker.0 as i32,
+            host: at.host,
+            port: at.port.into(),
+            ..Default::default()
+        },
+        Err(error) => match error_code(&error) {
+            // The only transient error that clients expect from this API.
+            code::NOT_COORDINATOR | code::COORDINATOR_LOAD_IN_PROGRESS => {
+                failed(key, code::COORDINATOR_NOT_AVAILABLE, error.message)
+            }
+            code => failed(key, code, error.message),
+        },
+    });
+    coordinators.collect()
+}
+
+fn unsupported(keys: Vec<String>, message: &str) -> Vec<Coordinator> {
+    keys.into_iter().map(|key| failed(key, code::UNSUPPORTED_VERSION, message.to_owned())).collect()
+}
+
+fn failed(key: String, error_code: i16, message: String) -> Coordinator {
+    let error_message = Some(message);
+    Coordinator { key, node_id: -1, host: String::new(), port: -1, error_code, error_message }
+}

@@ -1,0 +1,86 @@
+//! The consumer group APIs. Each handler converts between wire messages and one call of
+//! [`tidelog_core::kafka_groups`], which explains how groups work.
+
+mod admin;
+mod classic;
+mod consumer;
+mod find;
+mod offsets;
+
+use std::collections::BTreeSet;
+
+use tidelog_core::Error;
+use tidelog_core::kafka_groups::{Client, MemberRef};
+use tidelog_kafka::code;
+use tidelog_types::{ErrorCode, Kind};
+
+pub(in crate::kafka) use admin::{consumer_group_describe, delete_groups, describe_groups, list_groups};
+pub(in crate::kafka) use classic::{heartbeat, join_group, leave_group, sync_group};
+pub(in crate::kafka) use consumer::consumer_group_heartbeat;
+pub(in crate::kafka) use find::find_coordinator;
+pub(in crate::kafka) use offsets::{offset_commit, offset_delete, offset_fetch};
+
+use super::Context;
+
+/// The code that a group API returns for an error.
+fn error_code(error: &Error) -> i16 {
+    wire_code(error.error_code().unwrap_or(ErrorCode::UnknownServerError))
+}
+
+/// The code for the result of a call that returns nothing else.
+fn result_code(result: &Result<(), Error>) -> i16 {
+    result.as_ref().map_or_else(error_code, |()| code::NONE)
+}
+
+/// Clients pass every code that they don't expect from a group API on to the application, even a
+/// retriable one. `NOT_COORDINATOR` is the only transient error that all clients handle in all of
+/// these APIs.
+fn wire_code(error: ErrorCode) -> i16 {
+    match error {
+        ErrorCode::CoordinatorLoadInProgress | ErrorCode::ResourceExhausted => {
+            code::COORDINATOR_LOAD_IN_PROGRESS
+        }
+        ErrorCode::InvalidCommitOffsetSize => code::OFFSET_METADATA_TOO_LARGE,
+        ErrorCode::StaleMemberEpoch => code::STALE_MEMBER_EPOCH,
+        ErrorCode::Unsupported => code::UNSUPPORTED_VERSION,
+        _ if matches!(error.kind(), Kind::Retry | Kind::Redirect) => code::NOT_COORDINATOR,
+        _ if error.number() >= 1000 => code::UNKNOWN_SERVER_ERROR,
+        _ => error.number() as i16,
+    }
+}
+
+fn client(cx: &Context) -> Client<'_> {
+    Client { id: &cx.client_id, host: &cx.client_host }
+}
+
+fn member<'a>(id: &'a str, instance: Option<&'a String>) -> MemberRef<'a> {
+    MemberRef { id, instance: instance.map(String::as_str) }
+}
+
+/// Drops repeated group ids. A short request could otherwise ask for a huge response.
+fn distinct(mut ids: Vec<String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    ids.retain(|id| seen.insert(id.clone()));
+    ids
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transient_errors_become_codes_that_every_client_retries() {
+        let transient = [
+            ErrorCode::RequestTimedOut,
+            ErrorCode::BrokerNotAvailable,
+            ErrorCode::NotController,
+            ErrorCode::ClusterNotFormed,
+            ErrorCode::StorageFull,
+        ];
+        for error in transient {
+            assert_eq!(wire_code(error), code::NOT_COORDINATOR, "{error}");
+        }
+        assert!(ErrorCode::ALL.iter().all(|error| wire_code(*error) < 1000));
+        assert_eq!(wire_code(ErrorCode::RebalanceInProgress), code::REBALANCE_IN_PROGRESS);
+    }
+}
