@@ -9,6 +9,7 @@ mod connections;
 mod groups;
 mod grpc;
 mod kafka_admin;
+mod kafka_groups;
 mod life;
 mod limits;
 mod metrics;

@@ -204,7 +204,10 @@ impl Command {
     /// Whether the command only commits offsets, so that no waiting member needs to hear of it.
     #[must_use]
     pub const fn is_commit(&self) -> bool {
-        matches!(self, Self::Commit { .. } | Self::Kafka { command: KafkaCommand::Commit { .. }, .. })
+        matches!(
+            self,
+            Self::Commit { .. } | Self::Kafka { command: KafkaCommand::Commit { .. }, .. }
+        )
     }
 
     /// Whether the command creates the group if it doesn't exist.

@@ -83,7 +83,8 @@ impl Fixture {
     }
 
     fn release_revoked(&mut self, member: &str) {
-        let command = Command::Acknowledge { group: name(), member: id(member), holdings: BTreeSet::new() };
+        let command =
+            Command::Acknowledge { group: name(), member: id(member), holdings: BTreeSet::new() };
         self.apply(&command).unwrap();
     }
 }
@@ -108,8 +109,14 @@ fn join_with(member: &str, is_new: bool, protocols: &[&str], metadata: &[u8]) ->
     settings.client_host = "/127.0.0.1".into();
     settings.session_timeout = Duration::from_secs(10);
     settings.rebalance_timeout = Duration::from_secs(3_600);
-    settings.protocols = protocols.iter().map(|it| ((*it).to_owned(), Bytes::copy_from_slice(metadata))).collect();
-    KafkaCommand::ClassicJoin { member: id(member), is_new, protocol_type: "consumer".into(), settings }
+    settings.protocols =
+        protocols.iter().map(|it| ((*it).to_owned(), Bytes::copy_from_slice(metadata))).collect();
+    KafkaCommand::ClassicJoin {
+        member: id(member),
+        is_new,
+        protocol_type: "consumer".into(),
+        settings,
+    }
 }
 
 fn join(member: &str) -> KafkaCommand {
@@ -155,7 +162,10 @@ fn subscribe(member: &str) -> (Join, Topics) {
         member: id(member),
         instance: instance(member),
         client_id: "svc".into(),
-        subscription: Subscription { topics: topics.known.keys().cloned().collect(), pattern: None },
+        subscription: Subscription {
+            topics: topics.known.keys().cloned().collect(),
+            pattern: None,
+        },
         session_timeout: Duration::from_secs(45),
         rebalance_timeout: Duration::from_secs(300),
     };
@@ -182,7 +192,10 @@ fn only_the_first_rebalance_waits_for_the_timer() {
     group.run([join("a"), join("b")]);
     assert!(group.classic().is_first_rebalance());
     group.run([KafkaCommand::CompleteJoin { generation: 0 }]);
-    assert_eq!((group.stage(), group.group().state()), ((Phase::Completing, 1), State::Reconciling));
+    assert_eq!(
+        (group.stage(), group.group().state()),
+        ((Phase::Completing, 1), State::Reconciling)
+    );
     group.run([sync("a", 1, &["a"]), join("c"), rejoin("b")]);
     assert_eq!(group.stage(), (Phase::Preparing, 1));
     group.run([rejoin("a")]);
@@ -288,7 +301,9 @@ fn native_commands_respect_classic_members() {
     assert_eq!(group.kafka(consumer("k", None)), Err(ErrorCode::InconsistentGroupProtocol));
     assert_eq!(group.apply(&seek(0)), Err(ErrorCode::NonEmptyGroup));
     assert_eq!(group.apply(&Command::Delete { group: name() }), Err(ErrorCode::NonEmptyGroup));
-    group.apply(&Command::Commit { group: name(), committer: None, offsets: vec![change(0, 1)] }).unwrap();
+    group
+        .apply(&Command::Commit { group: name(), committer: None, offsets: vec![change(0, 1)] })
+        .unwrap();
     assert_eq!(group.committed(), None);
 
     group.run([commit("a", Some(1), 4), leave("a")]);
@@ -326,7 +341,10 @@ fn the_range_assignor_keeps_topics_co_partitioned_across_a_static_restart() {
     assert_eq!(group.kafka(consumer("a/1", None)), Err(ErrorCode::UnreleasedInstanceId));
     group.run([KafkaCommand::ConsumerSuspend { member: id("a/9") }, consumer("a/1", None)]);
     for topic in [ORDERS, STOCK] {
-        assert_eq!((group.assigned("a/1", topic), group.assigned("b/1", topic)), (vec![0, 1], vec![2]));
+        assert_eq!(
+            (group.assigned("a/1", topic), group.assigned("b/1", topic)),
+            (vec![0, 1], vec![2])
+        );
     }
     assert_eq!(group.group().state(), State::Stable);
 }

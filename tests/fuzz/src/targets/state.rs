@@ -74,14 +74,20 @@ pub(super) const METADATA_BROKER: Target = target!(
 
 pub(super) const GROUP_COMMAND: Target = target!(
     "group-command",
-    both(include_str!("../../../../crates/state/tests/golden/bytes/group_commands_v1.hex"), include_str!("../../../../crates/state/tests/golden/bytes/group_kafka_commands_v1.hex")),
+    both(
+        include_str!("../../../../crates/state/tests/golden/bytes/group_commands_v1.hex"),
+        include_str!("../../../../crates/state/tests/golden/bytes/group_kafka_commands_v1.hex")
+    ),
     group::Command::decode,
     group::Command::encode
 );
 
 pub(super) const GROUP_SNAPSHOT: Target = target!(
     "group-snapshot",
-    both(include_str!("../../../../crates/state/tests/golden/bytes/group_snapshot_v1.hex"), include_str!("../../../../crates/state/tests/golden/bytes/group_snapshot_v2.hex")),
+    both(
+        include_str!("../../../../crates/state/tests/golden/bytes/group_snapshot_v1.hex"),
+        include_str!("../../../../crates/state/tests/golden/bytes/group_snapshot_v2.hex")
+    ),
     group::Machine::decode,
     group::Machine::encode
 );

@@ -21,9 +21,15 @@ use crate::kafka::Context;
 /// The `member_type` of a member whose partitions the coordinator assigns.
 const CONSUMER_MEMBER: i8 = 1;
 
-pub(in crate::kafka) async fn list_groups(cx: &Context, request: ListGroupsRequest) -> ListGroupsResponse {
+pub(in crate::kafka) async fn list_groups(
+    cx: &Context,
+    request: ListGroupsRequest,
+) -> ListGroupsResponse {
     let Ok(groups) = cx.session.list_kafka_groups() else {
-        return ListGroupsResponse { error_code: code::COORDINATOR_LOAD_IN_PROGRESS, ..Default::default() };
+        return ListGroupsResponse {
+            error_code: code::COORDINATOR_LOAD_IN_PROGRESS,
+            ..Default::default()
+        };
     };
     let (states, kinds) = (Filter::new(&request.states_filter), Filter::new(&request.types_filter));
     let groups = groups.into_iter().filter_map(|group| {
@@ -63,7 +69,11 @@ pub(in crate::kafka) async fn describe_groups(
                 let is_missing = error_code(&error) == code::GROUP_ID_NOT_FOUND;
                 classic::DescribedGroup {
                     // Before version 6, a missing group is not an error (KIP-1043).
-                    error_code: if is_missing && cx.version < 6 { code::NONE } else { error_code(&error) },
+                    error_code: if is_missing && cx.version < 6 {
+                        code::NONE
+                    } else {
+                        error_code(&error)
+                    },
                     error_message: Some(error.message),
                     group_id,
                     group_state: if is_missing { "Dead" } else { "" }.to_owned(),
@@ -117,7 +127,12 @@ pub(in crate::kafka) async fn consumer_group_describe(
             Err(error) => (error_code(&error), error.message),
         };
         let error_message = Some(message);
-        groups.push(consumer::DescribedGroup { error_code, error_message, group_id, ..Default::default() });
+        groups.push(consumer::DescribedGroup {
+            error_code,
+            error_message,
+            group_id,
+            ..Default::default()
+        });
     }
     ConsumerGroupDescribeResponse { groups, ..Default::default() }
 }
@@ -160,7 +175,10 @@ fn consumer_member(member: MemberDescription) -> consumer::Member {
     }
 }
 
-pub(in crate::kafka) async fn delete_groups(cx: &Context, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+pub(in crate::kafka) async fn delete_groups(
+    cx: &Context,
+    request: DeleteGroupsRequest,
+) -> DeleteGroupsResponse {
     let mut results = Vec::new();
     for group_id in distinct(request.groups_names) {
         let error_code = result_code(&cx.session.delete_kafka_group(&group_id).await);

@@ -15,7 +15,10 @@ use tracing::debug;
 use super::{client, error_code, member, result_code};
 use crate::kafka::Context;
 
-pub(in crate::kafka) async fn join_group(cx: &Context, request: JoinGroupRequest) -> JoinGroupResponse {
+pub(in crate::kafka) async fn join_group(
+    cx: &Context,
+    request: JoinGroupRequest,
+) -> JoinGroupResponse {
     let millis = |ms: i32| u64::try_from(ms).ok().map(Duration::from_millis);
     let session_timeout = millis(request.session_timeout_ms).unwrap_or_default();
     let join = ClassicJoin {
@@ -28,7 +31,8 @@ pub(in crate::kafka) async fn join_group(cx: &Context, request: JoinGroupRequest
         protocol_type: request.protocol_type,
         protocols: request.protocols.into_iter().map(|it| (it.name, it.metadata)).collect(),
     };
-    let (error_code, member_id) = match cx.session.join_classic_group(&request.group_id, join).await {
+    let (error_code, member_id) = match cx.session.join_classic_group(&request.group_id, join).await
+    {
         Ok(JoinOutcome::Joined(generation)) => return joined(generation, cx.version),
         Ok(JoinOutcome::MemberIdRequired(id)) => (code::MEMBER_ID_REQUIRED, id.to_string()),
         Err(error) => {
@@ -67,13 +71,20 @@ fn joined(mut generation: Generation, version: i16) -> JoinGroupResponse {
     }
 }
 
-pub(in crate::kafka) async fn sync_group(cx: &Context, request: SyncGroupRequest) -> SyncGroupResponse {
+pub(in crate::kafka) async fn sync_group(
+    cx: &Context,
+    request: SyncGroupRequest,
+) -> SyncGroupResponse {
     let sync = ClassicSync {
         member: member(&request.member_id, request.group_instance_id.as_ref()),
         generation: request.generation_id,
         protocol_type: request.protocol_type.as_deref(),
         protocol: request.protocol_name.as_deref(),
-        assignments: request.assignments.into_iter().map(|it| (it.member_id, it.assignment)).collect(),
+        assignments: request
+            .assignments
+            .into_iter()
+            .map(|it| (it.member_id, it.assignment))
+            .collect(),
     };
     match cx.session.sync_classic_group(&request.group_id, sync).await {
         Ok(synced) => SyncGroupResponse {
@@ -86,13 +97,20 @@ pub(in crate::kafka) async fn sync_group(cx: &Context, request: SyncGroupRequest
     }
 }
 
-pub(in crate::kafka) async fn heartbeat(cx: &Context, request: HeartbeatRequest) -> HeartbeatResponse {
+pub(in crate::kafka) async fn heartbeat(
+    cx: &Context,
+    request: HeartbeatRequest,
+) -> HeartbeatResponse {
     let member = member(&request.member_id, request.group_instance_id.as_ref());
-    let result = cx.session.classic_heartbeat(&request.group_id, member, request.generation_id).await;
+    let result =
+        cx.session.classic_heartbeat(&request.group_id, member, request.generation_id).await;
     HeartbeatResponse { error_code: result_code(&result), ..Default::default() }
 }
 
-pub(in crate::kafka) async fn leave_group(cx: &Context, request: LeaveGroupRequest) -> LeaveGroupResponse {
+pub(in crate::kafka) async fn leave_group(
+    cx: &Context,
+    request: LeaveGroupRequest,
+) -> LeaveGroupResponse {
     let leaving = match cx.version {
         ..=2 => vec![MemberIdentity { member_id: request.member_id, ..Default::default() }],
         _ => request.members,
@@ -101,7 +119,9 @@ pub(in crate::kafka) async fn leave_group(cx: &Context, request: LeaveGroupReque
         leaving.iter().map(|it| member(&it.member_id, it.group_instance_id.as_ref())).collect();
     let results = match cx.session.remove_kafka_members(&request.group_id, &members).await {
         Ok(results) => results,
-        Err(error) => return LeaveGroupResponse { error_code: error_code(&error), ..Default::default() },
+        Err(error) => {
+            return LeaveGroupResponse { error_code: error_code(&error), ..Default::default() };
+        }
     };
     // Before version 3, the response has only the top-level code.
     let error_code = results.first().filter(|_| cx.version <= 2).map_or(code::NONE, result_code);

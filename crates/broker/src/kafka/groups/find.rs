@@ -19,12 +19,21 @@ pub(in crate::kafka) async fn find_coordinator(
     let keys = if cx.version >= 4 { distinct(request.coordinator_keys) } else { vec![request.key] };
     let mut coordinators = match request.key_type {
         GROUP => find_groups(cx, keys).await,
-        TRANSACTION => unsupported(keys, "Tidelog does not support transactions: unset transactional.id"),
+        TRANSACTION => {
+            unsupported(keys, "Tidelog does not support transactions: unset transactional.id")
+        }
         _ => unsupported(keys, "Tidelog has coordinators only for consumer groups"),
     };
     match coordinators.pop_if(|_| cx.version < 4) {
         Some(Coordinator { node_id, host, port, error_code, error_message, .. }) => {
-            FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
+            FindCoordinatorResponse {
+                error_code,
+                error_message,
+                node_id,
+                host,
+                port,
+                ..Default::default()
+            }
         }
         None => FindCoordinatorResponse { coordinators, ..Default::default() },
     }

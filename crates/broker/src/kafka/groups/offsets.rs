@@ -37,13 +37,21 @@ pub(in crate::kafka) async fn offset_commit(
         topics.map(|it| (it.name, it.partitions.into_iter().map(offset).collect())).collect();
     let member = member(&request.member_id, request.group_instance_id.as_ref());
     let generation = request.generation_id_or_member_epoch;
-    let result = cx.session.commit_kafka_offsets(&request.group_id, member, generation, &offsets).await;
+    let result =
+        cx.session.commit_kafka_offsets(&request.group_id, member, generation, &offsets).await;
     // The response has no top-level error code, so each partition carries it.
     let group_code = result.as_ref().map_or_else(error_code, |_| code::NONE);
-    let topics = with_codes(offsets, result.unwrap_or_default(), group_code).map(|(name, codes)| {
-        let partition = |(partition_index, error_code)| OffsetCommitResponsePartition { partition_index, error_code };
-        OffsetCommitResponseTopic { name, partitions: codes.into_iter().map(partition).collect() }
-    });
+    let topics =
+        with_codes(offsets, result.unwrap_or_default(), group_code).map(|(name, codes)| {
+            let partition = |(partition_index, error_code)| OffsetCommitResponsePartition {
+                partition_index,
+                error_code,
+            };
+            OffsetCommitResponseTopic {
+                name,
+                partitions: codes.into_iter().map(partition).collect(),
+            }
+        });
     OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
 }
 
@@ -57,10 +65,15 @@ pub(in crate::kafka) async fn offset_delete(
     let partitions: ByTopic<()> = topics.collect();
     let results = match cx.session.delete_kafka_offsets(&request.group_id, &partitions).await {
         Ok(results) => results,
-        Err(error) => return OffsetDeleteResponse { error_code: error_code(&error), ..Default::default() },
+        Err(error) => {
+            return OffsetDeleteResponse { error_code: error_code(&error), ..Default::default() };
+        }
     };
     let topics = with_codes(partitions, results, code::NONE).map(|(name, codes)| {
-        let partition = |(partition_index, error_code)| OffsetDeleteResponsePartition { partition_index, error_code };
+        let partition = |(partition_index, error_code)| OffsetDeleteResponsePartition {
+            partition_index,
+            error_code,
+        };
         OffsetDeleteResponseTopic { name, partitions: codes.into_iter().map(partition).collect() }
     });
     OffsetDeleteResponse { topics: topics.collect(), ..Default::default() }
@@ -72,7 +85,8 @@ fn with_codes<T>(
     results: Vec<Result<(), ErrorCode>>,
     default: i16,
 ) -> impl Iterator<Item = (String, Vec<(i32, i16)>)> {
-    let mut codes = results.into_iter().map(|result| result.map_or_else(wire_code, |()| code::NONE));
+    let mut codes =
+        results.into_iter().map(|result| result.map_or_else(wire_code, |()| code::NONE));
     requested.into_iter().map(move |(name, partitions)| {
         let numbers = partitions.into_iter().map(|(number, _)| number);
         (name, numbers.map(|number| (number, codes.next().unwrap_or(default))).collect())
@@ -84,7 +98,9 @@ pub(in crate::kafka) async fn offset_fetch(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     if cx.version < 8 {
-        let topics = request.topics.map(|it| distinct(it.into_iter().map(|it| (it.name, it.partition_indexes))));
+        let topics = request
+            .topics
+            .map(|it| distinct(it.into_iter().map(|it| (it.name, it.partition_indexes))));
         let group = fetch_group(cx, request.group_id, topics).await;
         let topics = group.topics.into_iter().map(to_single_group).collect();
         return OffsetFetchResponse { error_code: group.error_code, topics, ..Default::default() };
@@ -92,7 +108,9 @@ pub(in crate::kafka) async fn offset_fetch(
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     for group in request.groups {
         if seen.insert(group.group_id.clone()) {
-            let topics = group.topics.map(|it| distinct(it.into_iter().map(|it| (it.name, it.partition_indexes))));
+            let topics = group
+                .topics
+                .map(|it| distinct(it.into_iter().map(|it| (it.name, it.partition_indexes))));
             groups.push(fetch_group(cx, group.group_id, topics).await);
         }
     }

@@ -12,7 +12,9 @@ use tidelog_proto::v1::{
 };
 use tidelog_state::group::{ClassicGroup, ClassicMember, Command, Group, Member, State};
 use tidelog_state::metadata::PARTITIONS_MAX;
-use tidelog_types::{BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName};
+use tidelog_types::{
+    BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName,
+};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
@@ -187,7 +189,9 @@ async fn offsets(
 
 fn members(group: &Group) -> Vec<GroupMember> {
     match group.classic() {
-        Some(classic) => classic.members().map(|(id, it)| classic_member(classic, id, it)).collect(),
+        Some(classic) => {
+            classic.members().map(|(id, it)| classic_member(classic, id, it)).collect()
+        }
         None => group.members().map(|(id, it)| member(group, id, it)).collect(),
     }
 }
@@ -199,7 +203,8 @@ fn classic_member(classic: &ClassicGroup, id: &MemberId, member: &ClassicMember)
     let assignment = consumer_protocol::assignment(classic, member).unwrap_or_default();
     // Clients reject a description with an invalid topic name.
     let assignment = assignment.iter().filter(|(topic, _)| TopicName::new(topic).is_ok());
-    let partitions = assignment.flat_map(|(topic, it)| it.iter().map(|partition| (*topic, *partition)));
+    let partitions =
+        assignment.flat_map(|(topic, it)| it.iter().map(|partition| (*topic, *partition)));
     let holding = |(topic, partition): (&str, u32)| GroupHolding {
         topic: topic.to_owned(),
         partition,

@@ -145,11 +145,11 @@ impl Call for DeleteOffsetsRequest {
             let at = at?;
             let name = known.topic_name(at.topic);
             if let Some(name) = name.filter(|name| is_subscribed(&known, &classic, name)) {
-                    let message = format!(
-                        "cannot delete the offsets while a member of group {group} subscribes to \
+                let message = format!(
+                    "cannot delete the offsets while a member of group {group} subscribes to \
                      topic {name}"
-                    );
-                    return Err(Error::new(ErrorCode::GroupSubscribedToTopic, message));
+                );
+                return Err(Error::new(ErrorCode::GroupSubscribedToTopic, message));
             }
             deleted.insert((at.topic, at.partition));
             Ok(())
@@ -181,7 +181,8 @@ pub(super) fn classic_subscriptions(group: &Group) -> Result<BTreeSet<&str>, Err
     let Some(classic) = group.classic() else { return Ok(topics) };
     for (_, member) in classic.members() {
         topics.extend(consumer_protocol::subscription(classic, member).ok_or_else(|| {
-            let message = "cannot delete offsets while the group has members that are not consumers";
+            let message =
+                "cannot delete offsets while the group has members that are not consumers";
             Error::new(ErrorCode::NonEmptyGroup, message)
         })?);
     }

@@ -13,8 +13,8 @@ use tidelog_types::{GroupName, MemberId};
 
 pub(crate) use delivery::Delivery;
 use pending::PendingMembers;
-pub(super) use timers::due_commands;
 use timers::Timer;
+pub(super) use timers::due_commands;
 
 /// The unreplicated Kafka state of one coordinator in one term.
 #[derive(Debug, Default)]

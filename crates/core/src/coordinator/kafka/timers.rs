@@ -100,7 +100,9 @@ fn end_stage(
         timer.since = Instant::now();
         return None;
     }
-    for (id, _) in classic.members().filter(|(_, it)| !it.has_joined && it.settings.instance.is_none()) {
+    for (id, _) in
+        classic.members().filter(|(_, it)| !it.has_joined && it.settings.instance.is_none())
+    {
         log_expiry(name, classic, id, "rebalance timeout");
     }
     Some(KafkaCommand::CompleteJoin { generation: classic.generation() })

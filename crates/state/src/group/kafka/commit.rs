@@ -64,7 +64,12 @@ impl Group {
         if change.is_deletion() {
             self.offsets.remove(&change.key());
             let metadata = String::new();
-            return Ok(Committed { offset: change.offset, leader_epoch: None, metadata, time: now });
+            return Ok(Committed {
+                offset: change.offset,
+                leader_epoch: None,
+                metadata,
+                time: now,
+            });
         }
         change.check()?;
         self.check_offset_limit(&[change.key()])?;

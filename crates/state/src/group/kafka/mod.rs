@@ -31,9 +31,7 @@ pub use classic::{ClassicGroup, ClassicMember, ClassicSettings, Phase};
 pub use command::KafkaCommand;
 pub use consumer::{Assignor, KafkaConsumer};
 pub(super) use encoding::{read_command, write_command};
-pub use rebalance::{
-    CLASSIC_GROUP_BYTES_MAX, CLASSIC_MEMBER_BYTES_MAX, CLASSIC_PROTOCOLS_MAX,
-};
+pub use rebalance::{CLASSIC_GROUP_BYTES_MAX, CLASSIC_MEMBER_BYTES_MAX, CLASSIC_PROTOCOLS_MAX};
 
 use super::{Group, Outcome, Rejection};
 

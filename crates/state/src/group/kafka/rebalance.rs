@@ -120,7 +120,12 @@ impl ClassicGroup {
 
     /// Whether the member only missed the response to its last join. The leader of a stable group
     /// is the exception: it rejoins to start a rebalance, for example when a topic has grown.
-    fn is_repeated_join(&self, id: &MemberId, known: &ClassicMember, new: &ClassicSettings) -> bool {
+    fn is_repeated_join(
+        &self,
+        id: &MemberId,
+        known: &ClassicMember,
+        new: &ClassicSettings,
+    ) -> bool {
         known.settings.protocols == new.protocols
             && match self.phase {
                 Phase::Empty | Phase::Preparing => known.has_joined,
@@ -158,7 +163,12 @@ impl ClassicGroup {
     }
 
     /// Stores the member. It inherits the assignment, instance id and leadership of `previous`.
-    fn replace_member(&mut self, previous: Option<&MemberId>, id: &MemberId, new: &ClassicSettings) {
+    fn replace_member(
+        &mut self,
+        previous: Option<&MemberId>,
+        id: &MemberId,
+        new: &ClassicSettings,
+    ) {
         let mut member =
             ClassicMember { settings: new.clone(), assignment: Bytes::new(), has_joined: false };
         if let Some(old) = previous.and_then(|previous| self.members.remove(previous)) {
@@ -209,7 +219,8 @@ impl ClassicGroup {
         if self.phase != Phase::Completing || self.leader.as_ref() != Some(id) {
             return Ok(false);
         }
-        let (bytes, max) = (assignments.values().map(Bytes::len).sum::<usize>(), CLASSIC_GROUP_BYTES_MAX);
+        let (bytes, max) =
+            (assignments.values().map(Bytes::len).sum::<usize>(), CLASSIC_GROUP_BYTES_MAX);
         if bytes > max {
             let message = format!("the assignments have {bytes} bytes, but the limit is {max}");
             return Err(Rejection::new(ErrorCode::InvalidRequest, message));

@@ -56,7 +56,9 @@ impl Session {
         group: &'a str,
         request: ClassicSync<'a>,
     ) -> Response<'a, ClassicAssignment> {
-        Box::pin(async move { sync(&LocalGroup::open(self, Operation::Read, group)?, request).await })
+        Box::pin(
+            async move { sync(&LocalGroup::open(self, Operation::Read, group)?, request).await },
+        )
     }
 
     /// Keeps a classic member alive. Fails with `REBALANCE_IN_PROGRESS` if it has to rejoin.
@@ -87,7 +89,9 @@ impl Session {
         group: &'a str,
         members: &'a [MemberRef<'a>],
     ) -> Response<'a, Vec<Result<(), Error>>> {
-        Box::pin(async move { leave(&LocalGroup::open(self, Operation::Read, group)?, members).await })
+        Box::pin(
+            async move { leave(&LocalGroup::open(self, Operation::Read, group)?, members).await },
+        )
     }
 }
 
@@ -113,8 +117,12 @@ fn in_generation<'a>(
     Ok(classic)
 }
 
-async fn sync(group: &LocalGroup<'_>, request: ClassicSync<'_>) -> Result<ClassicAssignment, Error> {
-    let (id, instance) = (known_member_id(request.member.id)?, instance_id(request.member.instance)?);
+async fn sync(
+    group: &LocalGroup<'_>,
+    request: ClassicSync<'_>,
+) -> Result<ClassicAssignment, Error> {
+    let (id, instance) =
+        (known_member_id(request.member.id)?, instance_id(request.member.instance)?);
     let check = |known: Option<&Group>| {
         let classic = in_generation(known, &id, instance.as_ref(), request.generation)?;
         check_protocol(classic, &request)?;
@@ -123,7 +131,8 @@ async fn sync(group: &LocalGroup<'_>, request: ClassicSync<'_>) -> Result<Classi
             classic.member(id)?;
             Some((MemberId::new(id).ok()?, assignment.clone()))
         };
-        let assignments = assigns.then(|| request.assignments.iter().filter_map(of_member).collect());
+        let assignments =
+            assigns.then(|| request.assignments.iter().filter_map(of_member).collect());
         Ok((classic.generation(), assignments))
     };
     let (generation, assignments) = group.check(check).await?;

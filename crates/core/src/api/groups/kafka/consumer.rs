@@ -85,7 +85,9 @@ impl Session {
             let group = LocalGroup::open(self, Operation::Read, group)?;
             let topics = request.topics.unwrap_or_default();
             at_most(topics.len(), limits::SUBSCRIBED_TOPICS_MAX, "topics")?;
-            topics.iter().try_for_each(|it| self.authorize(Operation::Describe, Resource::Topic(it)))?;
+            topics
+                .iter()
+                .try_for_each(|it| self.authorize(Operation::Describe, Resource::Topic(it)))?;
             heartbeat(&group, request).await
         })
     }
@@ -296,7 +298,8 @@ fn with_delivery<T>(
         // The previous leader may have sent the consumer any of its partitions.
         let after_failover = || Delivery::new(member.holdings.keys().copied().collect());
         let key = (group.name.clone(), id.clone());
-        Ok(group.memory(|it| access(member, it.deliveries.entry(key).or_insert_with(after_failover))))
+        Ok(group
+            .memory(|it| access(member, it.deliveries.entry(key).or_insert_with(after_failover))))
     })
 }
 

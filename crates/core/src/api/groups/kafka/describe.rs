@@ -190,7 +190,11 @@ fn describe(session: &Session, id: &GroupName, group: &Group) -> GroupDescriptio
     }
 }
 
-fn classic_member(id: &MemberId, member: &ClassicMember, protocol: Option<&str>) -> MemberDescription {
+fn classic_member(
+    id: &MemberId,
+    member: &ClassicMember,
+    protocol: Option<&str>,
+) -> MemberDescription {
     let settings = &member.settings;
     MemberDescription {
         id: id.to_string(),
@@ -216,7 +220,8 @@ fn assigned_members(session: &Session, group: &Group) -> Vec<MemberDescription> 
         let consumer = group.kafka_consumer(id.as_str());
         let owned = by_topic(session, group, member.holdings.keys().copied().collect());
         let topics = member.subscription.topics.iter().map(ToString::to_string);
-        let topics: Vec<_> = topics.filter(|it| session.may_describe(Resource::Topic(it))).collect();
+        let topics: Vec<_> =
+            topics.filter(|it| session.may_describe(Resource::Topic(it))).collect();
         let assigned: Vec<_> = owned.iter().map(|it| (&*it.name, &*it.partitions)).collect();
         let is_suspended = consumer.is_some_and(|it| it.is_suspended);
         MemberDescription {
@@ -247,7 +252,11 @@ fn by_topic(
         let id = partitions[0].0;
         let name = group.topic_name(id)?.to_string();
         let partitions = partitions.iter().map(|(_, partition)| partition.0 as i32).collect();
-        session.may_describe(Resource::Topic(&name)).then_some(TopicPartitions { id, name, partitions })
+        session.may_describe(Resource::Topic(&name)).then_some(TopicPartitions {
+            id,
+            name,
+            partitions,
+        })
     };
     partitions.chunk_by(|a, b| a.0 == b.0).filter_map(topic).collect()
 }

@@ -77,8 +77,9 @@ async fn find(
     };
     let machine = cluster.machine();
     let address = machine.broker(broker).and_then(|it| it.address(Endpoint::Kafka.as_str()));
-    let address = address
-        .ok_or_else(|| unavailable(&format!("is on broker {broker}, which has no Kafka listener")))?;
+    let address = address.ok_or_else(|| {
+        unavailable(&format!("is on broker {broker}, which has no Kafka listener"))
+    })?;
     Ok(CoordinatorAddress { broker, host: address.host.clone(), port: address.port })
 }
 
@@ -87,7 +88,10 @@ async fn prepare(session: &Session) -> Prepared {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     if cluster.machine().feature_level() < FeatureLevel::KAFKA {
         cluster.catch_up(deadline).await?;
-        cluster.machine().require(FeatureLevel::KAFKA, "a Kafka consumer group").map_err(rejected)?;
+        cluster
+            .machine()
+            .require(FeatureLevel::KAFKA, "a Kafka consumer group")
+            .map_err(rejected)?;
     }
     // Creating them fails while the cluster has too few brokers, for example. The client retries.
     let created = create_coordinators(&session.core, &cluster, deadline).await;

@@ -84,7 +84,9 @@ impl Session {
         group: &'a str,
         request: ClassicJoin<'a>,
     ) -> Response<'a, JoinOutcome> {
-        Box::pin(async move { join(&LocalGroup::open(self, Operation::Read, group)?, request).await })
+        Box::pin(
+            async move { join(&LocalGroup::open(self, Operation::Read, group)?, request).await },
+        )
     }
 }
 
@@ -129,10 +131,12 @@ async fn enter_rebalance(
     loop {
         group.record_heartbeat(&id);
         let (member, protocol_type) = (id.clone(), protocol_type.clone());
-        let join = KafkaCommand::ClassicJoin { member, is_new, protocol_type, settings: settings.clone() };
+        let join =
+            KafkaCommand::ClassicJoin { member, is_new, protocol_type, settings: settings.clone() };
         group.propose(join).await?;
         if std::mem::take(&mut is_new) {
-            let (client_id, instance) = (settings.client_id.as_str(), instance.map(InstanceId::as_str));
+            let (client_id, instance) =
+                (settings.client_id.as_str(), instance.map(InstanceId::as_str));
             info!(group = %group.name, member = %id, client_id, instance, "member joined the group");
         }
         let poll = |known: Option<&Group>| {

@@ -31,7 +31,11 @@ pub(super) struct LocalGroup<'a> {
 
 impl<'a> LocalGroup<'a> {
     /// Authorizes the caller, and checks that this broker leads the group's coordinator.
-    pub(super) fn open(session: &'a Session, operation: Operation, id: &str) -> Result<Self, Error> {
+    pub(super) fn open(
+        session: &'a Session,
+        operation: Operation,
+        id: &str,
+    ) -> Result<Self, Error> {
         session.authorize(operation, Resource::Group(id))?;
         let name = group_name(id)?;
         let cluster = session.core.cluster()?;

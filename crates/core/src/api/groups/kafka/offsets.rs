@@ -78,7 +78,9 @@ impl Session {
         group: &'a str,
         partitions: &'a ByTopic<()>,
     ) -> Response<'a, Vec<PartitionResult<()>>> {
-        Box::pin(async move { delete(&LocalGroup::open(self, Operation::Delete, group)?, partitions).await })
+        Box::pin(async move {
+            delete(&LocalGroup::open(self, Operation::Delete, group)?, partitions).await
+        })
     }
 }
 
@@ -162,7 +164,9 @@ async fn fetch(
 async fn fetch_all(
     group: &LocalGroup<'_>,
 ) -> Result<ByTopic<PartitionResult<Option<KafkaOffset>>>, Error> {
-    let Some(known) = group.led.coordinator.group(group.name.as_str()) else { return Ok(Vec::new()) };
+    let Some(known) = group.led.coordinator.group(group.name.as_str()) else {
+        return Ok(Vec::new());
+    };
     let mut topics: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for stored in all_offsets(&group.led, &known).await? {
         let offset = stored.committed.map(|it| KafkaOffset {
@@ -198,7 +202,9 @@ async fn delete(
     })?;
     if !partitions.is_empty() {
         let count = partitions.len();
-        group.propose_native(Command::DeleteOffsets { group: group.name.clone(), partitions }).await?;
+        group
+            .propose_native(Command::DeleteOffsets { group: group.name.clone(), partitions })
+            .await?;
         info!(group = %group.name, partitions = count, "group offsets deleted");
     }
     Ok(results)
