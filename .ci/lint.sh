@@ -29,7 +29,35 @@ else
     skip "shellcheck: it is not installed"
 fi
 
-unchecked=$(files_of '\.(go|java|[cm]?js|tsx?)$' '^#!.*node')
+mapfile -t javascript < <(files_of '\.c?js$' '^#!.*node')
+if command -v npm > /dev/null; then
+    npm install --prefix "$TARGET/eslint" --prefer-offline --no-audit --no-fund --silent \
+        eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1
+    NODE_PATH=$TARGET/eslint/node_modules "$TARGET/eslint/node_modules/.bin/eslint" \
+        --config .ci/eslint.config.js --max-warnings 0 "${javascript[@]}"
+else
+    skip "eslint: npm is not installed"
+fi
+
+# This checks layout and imports. tests/compat/install compiles with all of javac's warnings.
+mapfile -t java < <(files_of '\.java$' '^#!.*java')
+if command -v mvn > /dev/null; then
+    # The last version that runs on Java 17.
+    version=1.28.0
+    formatter=$TARGET/java-format/google-java-format-$version-all-deps.jar
+    [[ -f $formatter ]] || mvn --quiet --batch-mode \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+        -Dartifact="com.google.googlejavaformat:google-java-format:$version:jar:all-deps" \
+        -DoutputDirectory="$TARGET/java-format"
+    java -XX:TieredStopAtLevel=1 -jar "$formatter" --aosp --dry-run --set-exit-if-changed "${java[@]}" || {
+        echo "to format these files, run: java -jar $formatter --aosp --replace FILE..." >&2
+        exit 1
+    }
+else
+    skip "google-java-format: Maven is not installed"
+fi
+
+unchecked=$(files_of '\.(go|mjs|tsx?)$' '^#!.*(deno|ts-node)')
 if [[ -n $unchecked ]]; then
     printf 'no linter is set up for these files; add one to .ci/lint.sh:\n%s\n' "$unchecked" >&2
     exit 1

@@ -1,0 +1,83 @@
+"""Options and fixtures. README.md describes the suite."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from harness.cli import Cli
+from harness.clusters import Cluster, Kafka, Tidelog
+from harness.installed import Installed
+from harness.rdkafka import Rdkafka, unique
+from harness.tools import write_scripts
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--against", choices=["tidelog", "kafka"], default="tidelog")
+    parser.addoption("--binary", type=Path, help="the tidelog binary")
+    parser.addoption("--installed", type=Path, help="the folder that `install` has filled")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.getoption("against") == "kafka":
+        for item in items:
+            if item.get_closest_marker("tidelog_only"):
+                item.add_marker(pytest.mark.skip(reason="applies only to Tidelog"))
+
+
+def new_cluster(config: pytest.Config, installed: Installed, folder: Path) -> Cluster:
+    if config.getoption("against") == "kafka":
+        return Kafka(folder, installed.java("kafka4"))
+    return Tidelog(folder, config.getoption("binary"))
+
+
+@pytest.fixture(scope="session")
+def installed(pytestconfig: pytest.Config) -> Installed:
+    return Installed(pytestconfig.getoption("installed"))
+
+
+@pytest.fixture(scope="session")
+def kafka_bin(installed: Installed, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder like `bin` in Kafka's distribution."""
+    return write_scripts(installed, tmp_path_factory.mktemp("bin"))
+
+
+@pytest.fixture(scope="session")
+def cluster(
+    pytestconfig: pytest.Config, installed: Installed, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Cluster]:
+    """The cluster that most tests share. They must leave its brokers running."""
+    with new_cluster(pytestconfig, installed, tmp_path_factory.mktemp("cluster")) as started:
+        yield started
+
+
+@pytest.fixture
+def own_cluster(
+    pytestconfig: pytest.Config, installed: Installed, tmp_path: Path
+) -> Iterator[Cluster]:
+    """A cluster for one test, which may stop its brokers."""
+    with new_cluster(pytestconfig, installed, tmp_path) as started:
+        yield started
+
+
+@pytest.fixture
+def cli(cluster: Cluster) -> Cli:
+    assert isinstance(cluster, Tidelog), "mark this test tidelog_only"
+    return cluster.cli
+
+
+@pytest.fixture
+def rdkafka(cluster: Cluster) -> Iterator[Rdkafka]:
+    with closing(Rdkafka(cluster.bootstrap)) as clients:
+        yield clients
+
+
+@pytest.fixture
+def topic(rdkafka: Rdkafka) -> str:
+    """A new topic with one partition."""
+    return rdkafka.create_topic()
+
+
+@pytest.fixture
+def group() -> str:
+    return unique("group")

@@ -1,0 +1,1 @@
+"""Starts the clusters and wraps the clients that the tests use."""

@@ -1,0 +1,140 @@
+"""Clusters of Tidelog and of Apache Kafka on loopback, behind one interface."""
+
+import shutil
+from abc import ABC, abstractmethod
+from pathlib import Path
+from typing import Self
+
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import AdminClient
+
+from .cli import Cli
+from .processes import TIMEOUT_S, Command, Process, free_port, run, wait_until
+
+
+class Cluster(ABC):
+    """Brokers with the IDs 1 to `size`. Leaving the `with` block deletes all but their logs."""
+
+    def __init__(self, folder: Path, size: int) -> None:
+        self.folder = folder
+        self.ids = range(1, size + 1)
+        self.addresses = self._allocate_addresses()
+        self.bootstrap = ",".join(self.addresses.values())
+        self.brokers: dict[int, Process] = {}
+
+    def __enter__(self) -> Self:
+        try:
+            for broker in self.ids:
+                self._configure(broker)
+            for broker in self.ids:
+                self.start(broker)
+            self.wait_until_healthy()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for broker, process in self.brokers.items():
+            process.kill()
+            shutil.rmtree(self._data_dir(broker), ignore_errors=True)
+
+    def start(self, broker: int) -> None:
+        self.brokers[broker] = Process(self._command(broker), self.folder / f"broker{broker}")
+
+    def wait_until_healthy(self) -> None:
+        """Waits until every broker lists all brokers, and all replicas as in sync."""
+        for broker, process in self.brokers.items():
+            admin = AdminClient({"bootstrap.servers": self.addresses[broker], "log_level": 0})
+            process.wait_until(
+                lambda admin=admin: self._is_complete(admin), "a healthy cluster", 2 * TIMEOUT_S
+            )
+
+    def _is_complete(self, admin: AdminClient) -> bool:
+        try:
+            metadata = admin.list_topics(timeout=1)
+        except KafkaException:
+            return False
+        partitions = (p for topic in metadata.topics.values() for p in topic.partitions.values())
+        return set(metadata.brokers) == set(self.ids) and all(
+            p.leader in self.ids and len(p.isrs) == len(p.replicas) for p in partitions
+        )
+
+    def _allocate_addresses(self) -> dict[int, str]:
+        return {broker: f"127.0.0.1:{free_port()}" for broker in self.ids}
+
+    def _data_dir(self, broker: int) -> Path:
+        return self.folder / f"data{broker}"
+
+    @abstractmethod
+    def _configure(self, broker: int) -> None: ...
+
+    @abstractmethod
+    def _command(self, broker: int) -> Command: ...
+
+
+class Tidelog(Cluster):
+    """Three Tidelog brokers with the Kafka listener."""
+
+    def __init__(self, folder: Path, binary: Path) -> None:
+        super().__init__(folder, 3)
+        self.binary = binary
+        self._grpc = self._allocate_addresses()
+        self._internal = self._allocate_addresses()
+        self.cli = Cli(binary, ",".join(self._grpc.values()))
+
+    def wait_until_healthy(self) -> None:
+        super().wait_until_healthy()
+        # Kafka's metadata hides the coordinators, and lists a replica that is still catching up.
+        wait_until(lambda: self.cli.succeeds("cluster", "health"), "a healthy cluster")
+
+    def _configure(self, broker: int) -> None:
+        voters = [f"{voter}@{address}" for voter, address in self._internal.items()]
+        (self.folder / f"broker{broker}.toml").write_text(f"""\
+broker_id = {broker}
+data_dir = "{self._data_dir(broker)}"
+initial_brokers = {voters}
+listener.client.bind = "{self._grpc[broker]}"
+listener.internal.bind = "{self._internal[broker]}"
+listener.http.bind = "127.0.0.1:{free_port()}"
+listener.kafka.bind = "{self.addresses[broker]}"
+kafka.group_initial_rebalance_delay = "0ms"
+""")
+
+    def _command(self, broker: int) -> Command:
+        config = self.folder / f"broker{broker}.toml"
+        return [self.binary, "server", "-c", config, "--exit-with-parent"]
+
+
+class Kafka(Cluster):
+    """Apache Kafka brokers that are also the controllers."""
+
+    CLUSTER_ID = "Y29tcGF0LWNvbnRyb2wtMQ"
+
+    def __init__(self, folder: Path, java: Command, size: int = 3) -> None:
+        super().__init__(folder, size)
+        self._java = java
+        self._controllers = self._allocate_addresses()
+
+    def _configure(self, broker: int) -> None:
+        voters = ",".join(f"{voter}@{address}" for voter, address in self._controllers.items())
+        config = self.folder / f"broker{broker}.properties"
+        config.write_text(f"""\
+process.roles=broker,controller
+node.id={broker}
+controller.quorum.voters={voters}
+controller.listener.names=CONTROLLER
+listeners=PLAINTEXT://{self.addresses[broker]},CONTROLLER://{self._controllers[broker]}
+log.dirs={self._data_dir(broker)}
+default.replication.factor={len(self.ids)}
+min.insync.replicas={len(self.ids) // 2 + 1}
+offsets.topic.replication.factor={len(self.ids)}
+offsets.topic.num.partitions=4
+group.initial.rebalance.delay.ms=0
+group.consumer.min.heartbeat.interval.ms=1000
+group.consumer.heartbeat.interval.ms=1000
+""")
+        run([*self._java, "kafka.tools.StorageTool", "format", "-t", self.CLUSTER_ID, "-c", config])
+
+    def _command(self, broker: int) -> Command:
+        return [*self._java, "kafka.Kafka", self.folder / f"broker{broker}.properties"]
