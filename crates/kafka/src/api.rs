@@ -58,6 +58,11 @@ macro_rules! apis {
                 match self { $(Self::$api => $versions,)* }
             }
 
+            #[cfg(test)]
+            pub(crate) fn exchanges() -> Vec<crate::tests::Exchange> {
+                [$(crate::tests::exchanges::<messages::$request>(),)*].into_iter().flatten().collect()
+            }
+
             const fn first_flexible_version(self) -> i16 {
                 match self { $(Self::$api => $flexible,)* }
             }

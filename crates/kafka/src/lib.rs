@@ -23,7 +23,11 @@ mod decoder;
 mod encoder;
 mod frame;
 pub mod messages;
+#[cfg(test)]
+mod sample;
 mod schema;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 pub use api::{ApiKey, Call, Message, Request};

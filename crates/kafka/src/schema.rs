@@ -25,6 +25,13 @@ macro_rules! structs {
 
         impl $crate::wire::Struct for $name {}
 
+        #[cfg(test)]
+        impl $crate::sample::Sample for $name {
+            fn sample(next: &mut u8) -> Self {
+                Self { $($field: $crate::sample::Sample::sample(next),)* }
+            }
+        }
+
         #[allow(unused_variables, reason = "most structs have no tagged field")]
         impl $crate::wire::Wire for $name {
             fn read(from: &mut $crate::decoder::Decoder) -> Result<Self, $crate::DecodeError> {

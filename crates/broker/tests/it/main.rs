@@ -8,6 +8,7 @@ mod cluster;
 mod connections;
 mod groups;
 mod grpc;
+mod kafka;
 mod kafka_admin;
 mod kafka_groups;
 mod life;

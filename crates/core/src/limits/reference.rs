@@ -338,6 +338,26 @@ fn rows() -> Vec<Row> {
             time(HTTP_HEAD_TIMEOUT),
             "the connection is closed",
         ),
+        row(
+            "size of a Kafka request, unless `limits.receive_bytes` is lower",
+            size(KAFKA_REQUEST_BYTES_MAX),
+            "the connection is closed",
+        ),
+        row(
+            "produce requests without a response on a Kafka connection",
+            KAFKA_PIPELINE_MAX.to_string(),
+            "the connection is not read",
+        ),
+        row(
+            "size of a Kafka fetch response, apart from its first batch",
+            size(KAFKA_FETCH_BYTES_MAX),
+            "the rest comes with the next fetch",
+        ),
+        row(
+            "idle time of a Kafka connection",
+            time(KAFKA_IDLE_TIMEOUT),
+            "the connection is closed",
+        ),
         row("retry delay suggested to rejected clients", time(RETRY_AFTER), ""),
     ]
 }
@@ -371,7 +391,7 @@ These limits bound a broker's memory. The maximum is the sum of:
 - {} for the broker itself
 - `storage.tail_cache`, and {} for entries that wait for a slow disk
 - {IN_FLIGHT_COPIES} x `limits.in_flight_bytes`, {FETCH_COPIES} x `limits.fetch_bytes` and `limits.receive_bytes`
-- an HTTP/2 window of {} for each of `limits.connections`
+- an HTTP/2 window or Kafka buffers of {} for each of `limits.connections`
 - {} for each of `limits.calls`, and {} for each of `limits.fetch_streams`
 - {} for decompression, and {} for subscriptions
 - `storage.compact_keys` and {} for compaction

@@ -15,7 +15,11 @@ struct Leader {
 
 impl Leader {
     fn with_capacity(producers_max: u32) -> Self {
-        let mut machine = Machine::with_limits(Limits { producers_max, expiry_ms: i64::MAX });
+        Self::with_limits(Limits { producers_max, expiry_ms: i64::MAX })
+    }
+
+    fn with_limits(limits: Limits) -> Self {
+        let mut machine = Machine::with_limits(limits);
         let position = LogPosition { term: Term(1), index: LogIndex(0) };
         machine.apply(position, Event::Blank);
         let sequencer = Sequencer::start(&machine, Term(1)).unwrap();
@@ -98,4 +102,17 @@ fn the_sequencer_and_the_machine_have_the_same_producer_table() {
             assert_eq!(admits(decisions.0), admits(decisions.1), "producer {producer}");
         }
     }
+}
+
+#[test]
+fn idle_producers_expire_only_beyond_a_tenth_of_the_table() {
+    const LATER: i64 = 2 * super::PRODUCER_EXPIRY_MS;
+    let mut leader = Leader::with_limits(Limits { producers_max: 20, ..Limits::default() });
+    (1..=3).for_each(|producer| leader.append(producer, producer));
+    leader.append(4, LATER);
+    let expected = |producer| leader.sequencer.expected(ProducerId(producer));
+    assert_eq!(
+        [1, 2, 3].map(expected),
+        [None, Some((ProducerEpoch(0), 1)), Some((ProducerEpoch(0), 1))]
+    );
 }

@@ -1,0 +1,151 @@
+//! A cluster with Kafka listeners, and a client that sends the requests of a test.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use tidelog_broker::access::{AllowAll, Authorizer};
+use tidelog_broker::config::{HostPort, Span};
+use tidelog_broker::{Broker, Environment, Settings};
+use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
+use tidelog_kafka::messages::metadata::MetadataRequestTopic;
+use tidelog_kafka::messages::produce::{
+    PartitionProduceData, PartitionProduceResponse, TopicProduceData,
+};
+use tidelog_kafka::messages::{FetchRequest, MetadataRequest, ProduceRequest, ProduceResponse};
+use tidelog_kafka::{Call, Records, decode_response, encode_request};
+use tidelog_types::batch;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::cluster::{Cluster, PATIENCE};
+
+pub(super) const TOPIC: &str = "orders";
+
+/// Starts `brokers` brokers, and creates `TOPIC` on all of them.
+pub(super) async fn start(brokers: u32, partitions: u32) -> Cluster {
+    start_with(brokers, partitions, Arc::new(AllowAll)).await
+}
+
+pub(super) async fn start_with(
+    brokers: u32,
+    partitions: u32,
+    authorizer: Arc<dyn Authorizer>,
+) -> Cluster {
+    let mut cluster = Cluster::prepare(brokers).await;
+    for seat in &mut cluster.seats {
+        let mut settings = Settings::from(seat.config.clone());
+        settings.kafka.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
+        settings.kafka.group_initial_rebalance_delay = Span::ms(0);
+        let builder = Broker::builder(settings, Environment::system(&seat.config).unwrap());
+        seat.broker = Some(builder.authorizer(Arc::clone(&authorizer)).start().await.unwrap());
+    }
+    cluster.ready().await;
+    cluster.create_topic(1, TOPIC, partitions, brokers).await;
+    cluster
+}
+
+/// One connection to a Kafka listener.
+pub(super) struct Client {
+    pub(super) stream: TcpStream,
+    sent: i32,
+}
+
+impl Client {
+    pub(super) async fn connect(cluster: &Cluster, id: u32) -> Self {
+        let broker = cluster.seats[id as usize - 1].broker.as_ref().unwrap();
+        let stream = TcpStream::connect(broker.addresses()["kafka"].bound).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        Self { stream, sent: 0 }
+    }
+
+    /// Sends a request without waiting, and returns its correlation id.
+    pub(super) async fn send<C: Call>(&mut self, version: i16, request: &C) -> i32 {
+        self.sent += 1;
+        let mut frame = encode_request(self.sent, version, "test", request);
+        self.stream.write_all_buf(&mut frame).await.unwrap();
+        self.sent
+    }
+
+    /// Reads the next response, which must have this correlation id.
+    pub(super) async fn receive<C: Call>(&mut self, version: i16, id: i32) -> C::Response {
+        let size = timeout(PATIENCE, self.stream.read_i32()).await.unwrap().unwrap();
+        let mut frame = vec![0; size as usize];
+        self.stream.read_exact(&mut frame).await.unwrap();
+        let (received, response) = decode_response(version, frame.into()).unwrap();
+        assert_eq!(received, id, "responses leave in request order");
+        response
+    }
+
+    pub(super) async fn call<C: Call>(&mut self, version: i16, request: &C) -> C::Response {
+        let id = self.send(version, request).await;
+        self.receive::<C>(version, id).await
+    }
+
+    pub(super) async fn produce(
+        &mut self,
+        partition: i32,
+        batch: Bytes,
+    ) -> PartitionProduceResponse {
+        only_partition(self.call(12, &produce_request(partition, batch)).await)
+    }
+
+    pub(super) async fn fetch(&mut self, request: &FetchRequest) -> Vec<PartitionData> {
+        self.call(12, request).await.responses.remove(0).partitions
+    }
+
+    /// Asserts that the broker closes the connection without a response.
+    pub(super) async fn expect_close(mut self) {
+        let read = timeout(PATIENCE, self.stream.read(&mut [0])).await.unwrap();
+        assert!(matches!(read, Ok(0) | Err(_)), "the broker responded");
+    }
+}
+
+pub(super) fn produce_request(index: i32, batch: Bytes) -> ProduceRequest {
+    let partition_data = vec![PartitionProduceData { index, records: Records(vec![batch]) }];
+    let topic = TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() };
+    ProduceRequest { acks: -1, timeout_ms: 20_000, topic_data: vec![topic], ..Default::default() }
+}
+
+pub(super) fn only_partition(mut response: ProduceResponse) -> PartitionProduceResponse {
+    response.responses.remove(0).partition_responses.remove(0)
+}
+
+/// A fetch that does not wait, with one offset for each partition from 0 on.
+pub(super) fn fetch_request(offsets: &[i64]) -> FetchRequest {
+    let partition = |(partition, offset): (i32, &i64)| FetchPartition {
+        partition,
+        fetch_offset: *offset,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    };
+    let partitions = (0..).zip(offsets).map(partition).collect();
+    FetchRequest {
+        topics: vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }],
+        ..Default::default()
+    }
+}
+
+pub(super) fn metadata_request(
+    topics: &[&str],
+    allow_auto_topic_creation: bool,
+) -> MetadataRequest {
+    let topic =
+        |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
+    MetadataRequest {
+        topics: Some(topics.iter().map(topic).collect()),
+        allow_auto_topic_creation,
+        ..Default::default()
+    }
+}
+
+/// The offsets of the fetched records.
+pub(super) fn offsets(data: &PartitionData) -> Vec<u64> {
+    let (mut bytes, mut offsets) = (data.records.clone().into_bytes(), Vec::new());
+    while bytes.has_remaining() {
+        let batch = bytes.split_to(batch::Info::read(&bytes).unwrap().bytes as usize);
+        batch::verify_crc(&batch).unwrap();
+        offsets.extend(batch::records(&batch, usize::MAX).unwrap().map(|it| it.unwrap().offset.0));
+    }
+    offsets
+}

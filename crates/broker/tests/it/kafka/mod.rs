@@ -1,0 +1,10 @@
+//! The Kafka listener, tested with single requests. `tests/compat` tests it with real clients.
+
+mod authorization;
+mod client;
+mod fetch;
+mod groups;
+mod metadata;
+mod page;
+mod produce;
+mod wire;
