@@ -55,13 +55,14 @@ pub(crate) enum Proposal {
     },
 }
 
-/// Record batches, validated and numbered by the sequencer.
+/// Record batches that the leader's sequencer task has checked and packed into one log entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Records {
     /// The leader's wall clock at the time of the proposal.
     pub(crate) append_time: Timestamp,
-    /// The proposal's sequence number within its term. The log voids an entry whose ordinal is out
-    /// of order, so a batch cannot commit after an earlier one was rejected.
+    /// The sequence number that the leader gave this proposal within its term. If an earlier
+    /// proposal was rejected, the log sees a gap in these numbers and gives this entry's records no
+    /// offsets. A batch therefore cannot take effect after an earlier one was rejected.
     pub(crate) ordinal: u64,
     /// The batch headers. Their offsets are assigned when the entry is appended to the log.
     pub(crate) batches: SmallVec<[Info; 1]>,
@@ -110,7 +111,8 @@ pub(crate) struct Entry {
     pub(crate) payload: Payload,
     /// The header that the log computed. Present only if the entry was read from the log.
     pub(crate) header: Option<log::Header>,
-    /// The leader's chained checksum for this entry, which the follower's log must reproduce.
+    /// The leader's checksum over its log up to and including this entry. The follower's log must
+    /// compute the same value, or the two logs have diverged.
     pub(crate) expect_chain: Option<u32>,
 }
 
@@ -173,7 +175,8 @@ pub(crate) fn log_id(position: LogPosition) -> LogId {
     LogId::new(LeaderId::new(position.term.0), position.index.0)
 }
 
-/// Converts openraft's vote to the form that the vote journal stores.
+/// Converts openraft's vote (a term, a candidate, and whether that candidate won) to the form that
+/// is stored in `votes.log`.
 pub(crate) fn stored_vote(vote: &Vote) -> log::Vote {
     log::Vote {
         term: Term(vote.leader_id.term),
@@ -231,9 +234,9 @@ pub(crate) fn raft_settings(
         enable_pre_vote: Some(true),
         // We don't use openraft's statistics, but it allocates this buffer for every Raft group.
         log_stage_capacity: Some(1),
-        // Let a follower's log shrink. If its disk lost the tail, the leader sends those entries
-        // again and the catch-up barrier restricts its votes meanwhile. A voter that lost its whole
-        // disk rejoins under a new node id.
+        // Let a follower's log shrink. If its disk lost the last entries, the leader sends them
+        // again, and until then the follower votes only for candidates that have them (see
+        // `catch_up_barrier`). A voter that lost its whole disk rejoins under a new node id.
         allow_log_reversion: Some(true),
         ..openraft::Config::default()
     })

@@ -30,7 +30,8 @@ impl Metadata {
         self.machine.clone()
     }
 
-    /// Watches the position of the last applied entry. The offsets in it are always zero.
+    /// Watches the position of the last applied entry. The offset fields of [`Progress`] are always
+    /// zero, because the metadata log has no records.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()

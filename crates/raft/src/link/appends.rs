@@ -18,26 +18,28 @@ use crate::config::{Entry, TypeConfig, position};
 /// The minimum time that a follower gets to write and sync an append.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
-/// How long a commit-only request is delayed, in case new entries can carry the commit index
-/// instead.
+/// How long the leader delays an append request that only advances the commit index. If new entries
+/// arrive in that time, their request carries the commit index instead.
 const COMMIT_DELAY: Duration = Duration::from_millis(50);
 
-/// One of openraft's append streams. Sends up to a window of requests and yields their responses in
-/// order.
+/// Sends one Raft group's append requests to one follower, up to `STREAM_WINDOW` at a time, and
+/// yields the responses in order.
 pub(super) struct Appends<'s, S> {
     link: &'s Link,
     /// `None` after the input has ended. The output then ends with the last response, as openraft
     /// expects.
     input: Option<S>,
-    /// Opened with the first request. openraft applies its backoff while it produces a request, so
-    /// an earlier error would be retried in a tight loop.
+    /// The stream to the follower, which is not opened until openraft supplies the first request.
+    /// openraft backs off only while it prepares a request, so it would retry an earlier connection
+    /// error in a tight loop.
     stream: Option<AppendStream>,
     /// The number of requests that await a response.
     outstanding: usize,
     response_timeout: Duration,
-    /// The last entry that was sent, or the previous entry of the last empty request.
+    /// The position of the last entry that was sent. If the last request had no entries, this is
+    /// its previous log position (Raft's `prevLogIndex` and `prevLogTerm`).
     sent: Option<LogPosition>,
-    /// A delayed commit-only request, and when to send it.
+    /// A delayed request that only advances the commit index, and when to send it.
     commit_only: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
     /// For a throttled learner: the leader's term, and when the next request may be sent.
     next_at: Option<(Term, Instant)>,

@@ -2,7 +2,7 @@
 //!
 //! The demultiplexer never waits for a Raft group, so a slow one cannot block the others. Each
 //! append stream has its own task, which responds in request order. An append stream is closed if
-//! the caller exceeds its window.
+//! the leader sends more requests than it may have outstanding (`STREAM_WINDOW`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -47,7 +47,8 @@ pub(super) struct Demux {
     pending_max: usize,
 }
 
-/// A token that a call holds until it completes.
+/// A reference-counted token that each call holds until it completes, so the count of references
+/// tells how many calls are outstanding.
 type Pending = Arc<()>;
 
 impl Demux {
@@ -66,7 +67,7 @@ impl Demux {
     pub(super) fn route(&mut self, request: RaftRequest) -> Result<(), String> {
         while self.calls.try_join_next().is_some() {}
         let stream = request.stream;
-        let body = request.body.ok_or("request without a body")?;
+        let body = request.body.ok_or("the peer sent a Raft request without a body")?;
         match body {
             RequestBody::Probe(probe) => {
                 let reachability = &self.groups.peers().reachability;
@@ -246,10 +247,11 @@ impl Demux {
             });
             sender
         });
-        // If the queue is full, the caller exceeded its window. If it is closed, the caller has not
-        // yet seen the error that ended the stream. Either way, tell it that the stream is closed.
+        // If the queue is full, the leader has sent more outstanding requests than allowed. If it
+        // is closed, the leader has not yet seen the error that ended the stream. Either way, tell
+        // the leader that the stream is closed.
         if sender.try_send(request).is_err() {
-            self.close_stream(stream, "the append stream is closed");
+            self.close_stream(stream, "the follower has closed this replication stream");
         }
     }
 }

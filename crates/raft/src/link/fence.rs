@@ -37,7 +37,8 @@ pub(crate) struct Recoveries {
     recovered: Vec<(RaftGroupId, LogPosition, Timestamp)>,
 }
 
-/// The set of fenced nodes. A change becomes visible only after it is durable.
+/// The nodes that were declared permanently lost, with which this node refuses all Raft traffic. A
+/// change becomes visible only after it is durable.
 #[derive(Debug)]
 pub(crate) struct Fence {
     disk: Arc<dyn Disk>,
@@ -70,7 +71,7 @@ impl Fence {
         Ok(Self { disk, path, executor, written, write_lock })
     }
 
-    /// Whether `node` is fenced.
+    /// Whether `node` was declared permanently lost, so that its Raft traffic must be refused.
     pub(crate) fn is_fenced(&self, node: NodeId) -> bool {
         self.written.borrow().lost.contains_key(&node) && !canary!(LostLetIn)
     }

@@ -20,7 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub struct PeerIdentity {
     /// The broker's id.
     pub broker: BrokerId,
-    /// The broker's incarnation, or `None` if it has none yet.
+    /// The broker's incarnation, a number that increases each time the broker rejoins with an empty
+    /// disk. `None` if it has not been assigned one yet.
     pub incarnation: Option<Incarnation>,
     /// The broker's cluster, or `None` if it has not joined one.
     pub cluster_id: Option<String>,
@@ -28,8 +29,8 @@ pub struct PeerIdentity {
     pub initial_brokers: Vec<String>,
     /// The brokers that are registered in its cluster.
     pub known_brokers: Vec<BrokerId>,
-    /// Whether its cluster has removed the calling broker or knows a later incarnation of the
-    /// caller.
+    /// Whether the responding broker's cluster has removed the calling broker, or knows that the
+    /// caller has since rejoined with a new disk (a later incarnation).
     pub removed: bool,
     /// The feature levels that the broker supports.
     pub levels: FeatureLevels,

@@ -1,5 +1,8 @@
-//! Tracks the coalesced heartbeats between this node and its peers. All Raft groups share the
-//! tracker, so a heartbeat that repeats the previous list needs no work per Raft group.
+//! Tracks the coalesced heartbeats between this node and its peers.
+//!
+//! A coalesced heartbeat lists all idle (quiesced) Raft groups that its sender leads, and gives
+//! that list an id. Until the list changes, later heartbeats carry only the id. All Raft groups
+//! share this tracker, so such a heartbeat needs no work per Raft group.
 
 use std::collections::BTreeMap;
 use std::sync::RwLock;
@@ -18,12 +21,14 @@ pub(crate) struct HeartbeatTracker {
     change_count: AtomicU64,
 }
 
-/// A leader's latest list id, and when its last heartbeat arrived.
+/// The last coalesced heartbeat from one leader: the id of its list of quiesced Raft groups, and
+/// when it arrived.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     list: u64,
     at: Instant,
-    /// The change count when all listed Raft groups were found quiesced. `None` if one was awake.
+    /// The value of `change_count` at the time when all Raft groups in the leader's list were found
+    /// to be quiesced on this node. `None` if any of them was awake.
     quiesced: Option<u64>,
 }
 
@@ -48,8 +53,9 @@ impl HeartbeatTracker {
         self.answered.read_locked().get(&node).copied()
     }
 
-    /// Records a full list from `leader`. `all_quiesced` says whether all listed Raft groups are
-    /// quiesced here, and `change_count` is the change count from before they were checked.
+    /// Records a heartbeat in which `leader` listed its quiesced Raft groups under the id `list`.
+    /// `all_quiesced` says whether all of them are quiesced on this node too. `change_count` is the
+    /// value of [`Self::change_count`] from before that was checked.
     pub(crate) fn record_list(
         &self,
         leader: NodeId,
@@ -64,8 +70,9 @@ impl HeartbeatTracker {
         self.heard.write_locked().insert(leader, heard);
     }
 
-    /// Records that `leader` repeated `list`. Returns `false` if the list is unknown or a local
-    /// replica has changed since, in which case the leader must send it in full.
+    /// Records a heartbeat from `leader` that carries only `list`, the id of the list of quiesced
+    /// Raft groups that it sent earlier. Returns `false` if the id is unknown or a local replica
+    /// has quiesced or woken since. The leader must then send the whole list again.
     pub(crate) fn repeat_list(&self, leader: NodeId, list: u64) -> bool {
         let mut heard = self.heard.write_locked();
         let holds =
@@ -75,7 +82,8 @@ impl HeartbeatTracker {
         true
     }
 
-    /// Returns when the last heartbeat for `list` arrived, if that is the leader's latest list.
+    /// Returns when the last heartbeat from `leader` arrived, provided that `list` is still the id
+    /// of its latest list of quiesced Raft groups.
     pub(crate) fn heard(&self, leader: NodeId, list: u64) -> Option<Instant> {
         let heard = self.heard.read_locked();
         heard.get(&leader).filter(|heard| heard.list == list).map(|heard| heard.at)

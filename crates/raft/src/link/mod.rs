@@ -43,7 +43,8 @@ const MESSAGE_BYTES_TARGET: usize = 1024 * 1024;
 /// The maximum number of outstanding requests on one append stream.
 pub(crate) const STREAM_WINDOW: usize = 32;
 
-/// The maximum payload bytes that a session may queue before handing them to HTTP/2.
+/// The maximum payload bytes that may be queued on one stream to a peer before they are handed to
+/// HTTP/2.
 const LINK_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// HTTP/2 flow-control window of one stream in bytes.

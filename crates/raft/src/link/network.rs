@@ -1,4 +1,5 @@
-//! Implements openraft's network traits, with one [`Link`] per Raft group, target node and lane.
+//! Implements openraft's network traits. There is one [`Link`] for each Raft group, target node and
+//! kind of traffic (appends or control messages).
 
 use std::future::Future;
 use std::sync::{Arc, Mutex};
@@ -74,7 +75,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// Selects one of a connection's two streams.
+/// Selects one of a connection's two gRPC streams: the one for log entries, or the one for small
+/// control messages such as heartbeats and votes.
 #[derive(Clone, Copy, Debug)]
 enum Lane {
     Appends,
@@ -106,8 +108,10 @@ impl Link {
         *acked = (*acked).max(Some(last));
     }
 
-    /// Returns the follower's last acked entry, if the request that follows `prev` should carry it.
-    /// A follower that restarted without that entry learns this way that its disk lost data.
+    /// Returns the last entry that the follower has acked, if the next request should remind the
+    /// follower of it. A follower that restarted without that entry learns this way that its disk
+    /// lost data. `prev` is the request's previous log position, and `is_first` says whether the
+    /// request is the first on its stream.
     pub(super) fn acked(&self, prev: Option<LogPosition>, is_first: bool) -> Option<LogPosition> {
         match self.lane {
             // openraft sets each heartbeat's previous entry to the last acked entry.
@@ -117,8 +121,9 @@ impl Link {
         }
     }
 
-    /// Waits while the follower is dead. Call this before asking openraft for entries, because it
-    /// reads a batch for each attempt and keeps it in memory during the backoff.
+    /// Waits until the follower is no longer considered dead. Call this before asking openraft for
+    /// entries: openraft reads a batch of entries for each attempt and keeps it in memory during
+    /// the backoff.
     pub(super) async fn wait_until_alive(&self) -> Result<(), RpcError> {
         if matches!(self.lane, Lane::Control) {
             return Ok(());
@@ -149,7 +154,7 @@ impl Link {
         match response.body {
             Some(ResponseBody::Unavailable(reason)) => Err(unreachable(reason)),
             Some(response) => Ok(response),
-            None => Err(unreachable("empty response")),
+            None => Err(unreachable("the peer sent a Raft response without a body")),
         }
     }
 

@@ -36,7 +36,8 @@ pub enum PeerStatus {
     Dead,
 }
 
-/// A peer's clock has jumped if it differs from its predicted value by this much.
+/// A peer's wall clock counts as having jumped if the time that it reports differs by this much
+/// from its previous report plus the time elapsed since.
 const CLOCK_JUMP_MS: i64 = 60 * 1000;
 
 /// The timing of the failure detector.
@@ -69,7 +70,7 @@ enum DialError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Refused(Status),
-    /// The peer has fenced this node.
+    /// The peer refuses this node's connections because this node was declared permanently lost.
     #[error("{0}")]
     Fenced(String),
 }
@@ -103,12 +104,14 @@ pub(crate) struct Peer {
     sinks: Arc<Sinks>,
 }
 
-/// Where all peers report what they observe.
+/// The channels and counters through which the connection tasks of all peers report events to the
+/// node.
 #[derive(Debug)]
 pub(super) struct Sinks {
     /// Receives every failure. A watch channel could miss one if the peer returns immediately.
     pub(super) deaths: mpsc::UnboundedSender<NodeId>,
-    /// Receives the reason if a peer has fenced this node.
+    /// Receives the peer's error message if a peer refuses this node because this node was declared
+    /// permanently lost.
     pub(super) fenced_by_peer: watch::Sender<Option<String>>,
     /// Incremented when a peer's clock jumps or the set of brokers changes.
     pub(super) clock_changes: AtomicU64,
@@ -301,8 +304,8 @@ impl Peer {
         };
         tokio::select! {
             biased;
-            () = control.ended() => debug!(node = %self.node, "control stream ended"),
-            () = appends.ended() => debug!(node = %self.node, "append stream ended"),
+            () = control.ended() => debug!(node = %self.node, "the stream for heartbeats and votes to a peer ended"),
+            () = appends.ended() => debug!(node = %self.node, "the replication stream to a peer ended"),
             () = silence => self.set_status(PeerStatus::Dead),
         }
         self.connection.send_replace(None);
@@ -335,8 +338,9 @@ impl Peer {
         support.filter(|_| *self.status.borrow() == PeerStatus::Live)
     }
 
-    /// Processes a probe response. A new run id means that the peer restarted, which counts as a
-    /// failure however brief it was.
+    /// Processes a probe response. `run` holds the random id that the peer's process chose at
+    /// startup. If it changes, the peer has restarted, which counts as a failure however brief it
+    /// was.
     fn record_probe(&self, response: &RaftResponse, run: &mut Option<u64>) {
         let Some(ResponseBody::Probe(reply)) = &response.body else { return };
         self.observed.locked().low_on_space = reply.low_on_space;
@@ -358,7 +362,8 @@ impl Peer {
         }
         self.sinks.reachability.record(self.node, reply.reachability.as_ref());
         let cannot_reach_us = self.sinks.reachability.reported_us_unreachable(self.node).is_some();
-        // A leader that cannot connect to its followers is as good as dead to them.
+        // A leader that cannot connect to this node cannot replicate to it, so treat that like a
+        // failure of the peer.
         let could_reach_us =
             !std::mem::replace(&mut self.observed.locked().cannot_reach_us, cannot_reach_us);
         if could_reach_us && cannot_reach_us {
@@ -367,8 +372,9 @@ impl Peer {
         }
     }
 
-    /// Whether the peer has died or lost its connection to this node since it was last `heard` as a
-    /// leader, or has been silent for `wait_max`.
+    /// Whether this peer should be replaced as a leader. That is the case if it has died or become
+    /// unable to connect to this node since `heard`, the time of its last message as the leader, or
+    /// if it has sent nothing for `wait_max`.
     pub(crate) fn is_gone(&self, heard: Option<Instant>, wait_max: Duration) -> bool {
         let is_dead = *self.status.borrow() == PeerStatus::Dead;
         let lost = self.observed.locked().lost;

@@ -77,7 +77,8 @@ impl Peers {
         // A peer sends at most a few events per probe or reconnect, and the receiver handles each
         // without awaiting, so the queue stays about as short as the list of peers.
         let (deaths, died) = mpsc::unbounded_channel();
-        // A live node reports with every probe, so this spans several reports.
+        // A live peer sends its list of unreachable nodes with every probe. Let a list expire only
+        // after several probes in a row were missed.
         let reachability = Arc::new(Reachability::new(me, probing.every + probing.missed));
         let (known, liveness, fenced_by_peer, clock_changes) = Default::default();
         let sinks = Arc::new(Sinks { deaths, fenced_by_peer, clock_changes, reachability });
@@ -122,8 +123,9 @@ impl Peers {
         panic_among(&mut self.known.locked().tasks)
     }
 
-    /// Whether `leader` has failed since it was last `heard`. Silence counts after about half the
-    /// failure timeout, so that this node agrees with a follower that detected the failure first.
+    /// Whether `leader` has failed since `heard`, the time of its last message. A silent leader
+    /// counts as failed after only about half the failure timeout, so that this node supports the
+    /// election of another follower that detected the failure slightly earlier.
     pub(crate) fn has_lost(self: &Arc<Self>, leader: NodeId, heard: Option<Instant>) -> bool {
         let Probing { every, missed, .. } = self.probing;
         self.get(leader).is_gone(heard, (missed / 2).max(every * 2))
@@ -172,7 +174,8 @@ impl Peers {
         }
     }
 
-    /// Watches for a peer to report that it has fenced this node, and gives the reason.
+    /// Watches for a peer to refuse this node because this node was declared permanently lost. The
+    /// value is the peer's error message.
     pub(crate) fn fenced_by_peer(&self) -> watch::Receiver<Option<String>> {
         self.sinks.fenced_by_peer.subscribe()
     }
@@ -217,7 +220,8 @@ impl Peers {
         self.live_and(Peer::is_low_on_space)
     }
 
-    /// Returns the live peers that are unfit to lead.
+    /// Returns the live peers that should not lead, because they reported a storage problem or a
+    /// clock that may be wrong.
     pub(crate) fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
         self.live_and(Peer::is_unfit_to_lead)
     }
@@ -230,8 +234,8 @@ impl Peers {
     }
 
     /// Estimates the other brokers' wall clocks from their last reports, even if they are down.
-    /// Removed brokers and old incarnations are excluded, so that a wrong clock doesn't count
-    /// twice.
+    /// Removed brokers are excluded. So is the old node id of a broker that rejoined with an empty
+    /// disk, or that broker's clock would count twice.
     pub(crate) fn clocks(&self) -> BTreeMap<NodeId, Timestamp> {
         let known = self.known.locked();
         let members = known.peers.iter().filter(|(node, _)| known.addresses.contains_key(node));

@@ -15,8 +15,9 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, NodeId};
 use tokio::time::Instant;
 
-/// How long two reports must be unchanged before they show a one-way link. After a restart or a
-/// healed network partition, one direction always reconnects slightly before the other.
+/// A pair of brokers counts as connected in only one direction once both have reported the same
+/// unreachable nodes for this long. The delay is needed because, after a restart or a healed
+/// network partition, one direction always reconnects slightly before the other.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// A pair of brokers that can connect in only one direction.
@@ -29,7 +30,7 @@ pub struct OneWayLink {
     pub to: BrokerId,
 }
 
-/// The latest report of each node, this one included.
+/// For each node, including this one, its latest report of the nodes that it cannot connect to.
 #[derive(Debug)]
 pub(crate) struct Reachability {
     me: NodeId,
@@ -67,13 +68,15 @@ impl Reachability {
         }
     }
 
-    /// This node's report, for a probe or a probe reply.
+    /// The nodes that this node cannot connect to, in the form that a probe or a probe reply
+    /// carries.
     pub(crate) fn own_report(&self) -> v1::Reachability {
         let unreachable = self.reports()[&self.me].unreachable.iter().map(|n| n.to_u64()).collect();
         v1::Reachability { unreachable }
     }
 
-    /// Records the report of another node. Older versions send none.
+    /// Records which nodes the node `from` says that it cannot connect to. Older versions send no
+    /// such report.
     pub(crate) fn record(&self, from: NodeId, report: Option<&v1::Reachability>) {
         let Some(report) = report.filter(|_| from != self.me) else { return };
         let unreachable = report.unreachable.iter().copied().map(NodeId::from_u64).collect();

@@ -151,7 +151,7 @@ fn entry_out(entry: log::Entry) -> Result<v1::RaftEntry, log::Error> {
 
 /// Converts a received entry. It is unverified until the log checks its chained checksum.
 fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
-    let malformed = || Status::data_loss("malformed entry");
+    let malformed = || Status::data_loss("the other replica sent a malformed log entry");
     let original = wire::original_in(&entry);
     let kind = match original {
         Some(_) => Some(Kind::Records),
@@ -171,9 +171,12 @@ fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
 
 /// A stream of log entries from another replica.
 pub(crate) struct LogStream {
-    /// The leader's vote, if the request had no end index.
+    /// The source replica's term and node id, as proof that a quorum has just confirmed it as the
+    /// leader. It is set only when the rest of the log was requested, because only the leader may
+    /// serve that. Any replica may serve a bounded range.
     pub(crate) vote: Option<Vote>,
-    /// The checkpoint at which the entries start, if the requested ones were already purged.
+    /// If the source replica has already deleted the first requested entries: its snapshot
+    /// (checkpoint), after which the streamed entries start.
     pub(crate) start: Option<Checkpoint>,
     /// The first index of the source log.
     pub(crate) first: LogIndex,
@@ -208,7 +211,8 @@ impl LogStream {
         let mut stream = within(OPEN_TIMEOUT, client.read_log(request)).await??.into_inner();
         let first =
             within(OPEN_TIMEOUT, stream.next()).await?.transpose()?.and_then(|first| first.header);
-        let header = first.ok_or_else(|| Status::data_loss("the response has no header"))?;
+        let header = first
+            .ok_or_else(|| Status::data_loss("the other replica sent its log without a header"))?;
         let vote = header.vote.map(|vote| wire::vote_in(Some(vote))).transpose();
         let start = read_start(&mut stream, header.start_bytes).await?;
         Ok(Self {
@@ -238,13 +242,14 @@ async fn read_start(
         return Ok(None);
     }
     if bytes > SNAPSHOT_BYTES_MAX {
-        return Err(Status::data_loss("the checkpoint is too large"));
+        return Err(Status::data_loss("the other replica's snapshot is too large"));
     }
     let mut start = BytesMut::new();
     while (start.len() as u64) < bytes {
         let part = within(MESSAGE_TIMEOUT, stream.next()).await?.transpose()?;
         let part = part.filter(|part| !part.start.is_empty());
-        let part = part.ok_or_else(|| Status::data_loss("the checkpoint is incomplete"))?;
+        let part = part
+            .ok_or_else(|| Status::data_loss("the other replica sent only part of its snapshot"))?;
         start.extend_from_slice(&part.start);
     }
     let start = Checkpoint::decode(&start.freeze());

@@ -38,7 +38,8 @@ pub(super) const SNAPSHOT_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// The maximum number of concurrent `ReadLog` calls, so that repairs cannot saturate the disk.
 const LOG_READS_MAX: usize = 4;
 
-/// The gRPC metadata key that tells a caller that it is fenced. The fenced broker then shuts down.
+/// The gRPC metadata key that tells a calling broker that it was declared permanently lost. That
+/// broker then shuts down.
 pub(super) const FENCED: &str = "tidelog-shut-out";
 
 /// Handles the incoming requests of one Raft group.
@@ -48,8 +49,9 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>>;
-    /// Checks that the log still has `acked`, which the leader with `vote` says that this replica
-    /// acked.
+    /// Checks that the log still has the entry at `acked`, which the leader says that this replica
+    /// has acked. If the entry is missing, the disk has lost data. `vote` holds that leader's term
+    /// and node id.
     fn check_acked(&self, vote: Vote, acked: LogPosition);
     /// Handles a vote request.
     fn vote(
@@ -68,15 +70,18 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'static, Result<(), String>>;
     /// Starts an election without waiting for the current leader's lease to expire.
     fn campaign(&self) -> BoxFuture<'static, Result<(), String>>;
-    /// Installs a checkpoint as a snapshot.
+    /// Installs the checkpoint `start` as a Raft snapshot. `vote` holds the term and node id of the
+    /// leader that sent it. Returns this replica's own term and vote.
     fn install(&self, vote: Vote, start: Checkpoint) -> BoxFuture<'static, Result<Vote, String>>;
-    /// Confirms with a quorum that this replica is the leader, and returns its vote.
+    /// Confirms with a quorum that this replica is the leader. Returns its term and node id, which
+    /// openraft calls a vote.
     fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>>;
     /// The replica's log.
     fn log(&self) -> Arc<Log>;
-    /// Quiesces, or stays quiesced, under `leader` in `term`. `last` is the leader's last index,
-    /// and `list` identifies the coalesced heartbeat's list. Returns `false` if the replica stays
-    /// awake.
+    /// Handles an idle leader's request to quiesce, that is, to stop this replica's timers. `term`
+    /// and `last` are the leader's term and last log index. `list` is the id that later coalesced
+    /// heartbeats send in place of the list of quiesced Raft groups. Returns `false` if the replica
+    /// declines.
     fn quiesce_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool;
 }
 
@@ -92,8 +97,9 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// The executor for log reads on behalf of peers.
     fn executor(&self) -> Arc<dyn Executor>;
 
-    /// Reports the log positions of the local replicas. Fences the lost nodes first if the request
-    /// says so.
+    /// Reports the log positions of the local replicas, so that the caller can choose the most
+    /// up-to-date replica for a recovery. If the request says so, this node first cuts off (fences)
+    /// the nodes that the request declares lost.
     fn survey(&self, asked: v1::SurveyRequest)
     -> BoxFuture<'_, Result<v1::SurveyResponse, Status>>;
 
@@ -208,7 +214,9 @@ impl RaftServer {
     /// cluster or node.
     fn admit(&self, hello: Option<&v1::StreamHello>) -> Result<Arc<dyn Host>, Status> {
         let hello = hello.ok_or_else(|| {
-            Status::invalid_argument("the stream does not begin with a hello message")
+            Status::invalid_argument(
+                "the calling broker did not identify itself in its first message",
+            )
         })?;
         let Some((me, cluster_id, groups)) = &self.node else {
             return Err(Status::unavailable("this broker has not joined a cluster yet"));
@@ -272,8 +280,8 @@ impl RaftService for RaftServer {
         let group = wire::group(&request.group);
         let group = group.map_err(|err| Status::invalid_argument(err.to_string()))?;
         let handler = groups.handler(group);
-        // A replica that is catching up may serve a bounded range. It must not serve an open-ended
-        // request, which only the leader can answer.
+        // A replica that is catching up after a power loss may serve a bounded range of entries. It
+        // must not serve a request for the whole rest of the log, which only the leader can answer.
         let behind = || groups.catch_up_log(group).filter(|_| request.until.is_some());
         let log = handler.as_ref().map(|handler| handler.log()).or_else(behind);
         let log = log.ok_or_else(|| Status::unavailable(not_here(group)))?;
@@ -313,7 +321,7 @@ impl RaftService for RaftServer {
         let mut bytes = bytes::BytesMut::with_capacity(header.bytes as usize);
         while let Some(part) = incoming.next().await.transpose()? {
             if (bytes.len() + part.data.len()) as u64 > header.bytes {
-                return Err(malformed(&"snapshot is longer than announced"));
+                return Err(malformed(&"snapshot is longer than its header says"));
             }
             bytes.extend_from_slice(&part.data);
         }

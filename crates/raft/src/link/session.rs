@@ -55,7 +55,8 @@ pub(crate) struct Session {
 pub(super) struct Queued {
     request: RaftRequest,
     bytes: usize,
-    /// Released to the session's budget when the request is handed to HTTP/2.
+    /// This request's share of the limit on queued bytes. It is released when the request is handed
+    /// to HTTP/2.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -83,7 +84,7 @@ impl Session {
 
         let exchange = EXCHANGE.call(channel, ReceiverStream::new(outgoing), MESSAGE_BYTES_MAX);
         let responses = timeout(OPEN_TIMEOUT, exchange).await.map_err(|_| {
-            tonic::Status::deadline_exceeded("timed out while opening the stream")
+            tonic::Status::deadline_exceeded("timed out while opening a Raft stream to the peer")
         })??;
 
         let session = Arc::new(Self {
@@ -250,7 +251,8 @@ pub(crate) struct AppendStream {
 }
 
 impl AppendStream {
-    /// Queues a request, once the session's budget has capacity for its `bytes` of payload.
+    /// Queues a request, after waiting until its `bytes` of payload fit within the limit on queued
+    /// bytes.
     pub(crate) async fn send(&self, body: RequestBody, bytes: usize) -> Result<(), ConnectionLost> {
         let session = &self.registered.session;
         let permit =

@@ -19,7 +19,7 @@ pub(super) const COMPACTED: u32 = 4;
 
 /// A message that violates the protocol.
 #[derive(Debug, thiserror::Error)]
-#[error("malformed message: {0}")]
+#[error("malformed Raft message from another broker: {0}")]
 pub(crate) struct Malformed(&'static str);
 
 pub(crate) fn group(bytes: &[u8]) -> Result<RaftGroupId, Malformed> {
@@ -64,8 +64,9 @@ pub(crate) fn log_id_in(id: v1::RaftLogId) -> LogId {
 pub(crate) fn append_out(request: AppendEntriesRequest<TypeConfig>) -> (v1::AppendRequest, usize) {
     let entries: Vec<v1::RaftEntry> = request.entries.into_iter().map(entry_out).collect();
     let bytes = entries.iter().flat_map(|entry| &entry.parts).map(bytes::Bytes::len).sum();
-    // openraft reads the commit after it has checked that it still leads, so a deposed leader can
-    // pick up its successor's. The follower would then commit the deposed leader's entries.
+    // openraft reads the commit position after it has checked that it still leads, so a deposed
+    // leader can pick up a position that its successor committed. Don't send that position: the
+    // follower would commit the deposed leader's entries.
     let term = request.vote.leader_id.term;
     let commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     let message = v1::AppendRequest {

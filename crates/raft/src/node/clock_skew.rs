@@ -31,11 +31,13 @@ const JUMP_MS: i64 = 60 * 1000;
 /// How one clock compares with those of all brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClockStatus {
-    /// It agrees with most clocks, or it is on the earlier side of a tie.
+    /// The clock agrees with most brokers' clocks, or the brokers are evenly split and it is among
+    /// the earlier clocks.
     InSync,
-    /// It is on the later side of a tie, so either side could be right. The broker avoids leading
-    /// and expires nothing. A timestamp in the future would be permanent, whereas a clock that is
-    /// behind just reuses the last timestamp.
+    /// The brokers are evenly split and this clock is among the later ones, so it may or may not be
+    /// wrong. The broker avoids leading and deletes no expired records. We distrust the later
+    /// clocks because a future timestamp would stay in the log permanently, whereas a leader whose
+    /// clock is behind just reuses the log's last timestamp.
     Suspect,
     /// It is far from most clocks. Adding `correction_ms` gives the median clock.
     Skewed { correction_ms: i64 },
@@ -122,7 +124,8 @@ impl Clock for AgreedClock {
 }
 
 impl Shared {
-    /// Returns the live nodes whose clocks this node considers wrong or suspect.
+    /// Returns the live nodes whose clocks are far from the majority's, or far ahead of others when
+    /// there is no majority.
     pub(super) fn skewed_clocks(&self) -> BTreeSet<NodeId> {
         let mut clocks: BTreeMap<NodeId, Timestamp> = self.peers.clocks();
         clocks.insert(self.config.node, self.clocks.own());

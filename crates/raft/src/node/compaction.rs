@@ -1,7 +1,8 @@
 //! Drives log compaction.
 //!
-//! A partition's leader advances the compaction goal, which is replicated state. Each replica then
-//! compacts its own log up to the goal. A node compacts one log at a time, at a limited rate.
+//! A partition's leader chooses the offset up to which the log should be compacted, and replicates
+//! it through Raft. We call that offset the compaction goal. Each replica then compacts its own log
+//! up to the goal. A node compacts one log at a time, at a limited rate.
 //!
 //! The retention period of tombstones starts only after every replica has reported that it
 //! compacted past them. A replica that is down or lagging therefore keeps tombstones from being
@@ -37,7 +38,8 @@ pub const COMPACT_DECOMPRESS_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// their active segments.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// How long the leader waits for a replica to report its progress, or for a new goal to commit.
+/// How long the leader waits for a replica to report how far it has compacted, or for a compaction
+/// command to commit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of log compaction.
@@ -87,8 +89,8 @@ pub(super) async fn compact(shared: Arc<Shared>) {
             if let Some(policy) = partition.config().compaction {
                 shared.lead_compaction(partition, &policy, &configs).await;
             }
-            // Do this even if compaction was turned off since: every replica must reach a committed
-            // goal.
+            // Compact even if the topic's compaction has since been turned off: once the leader has
+            // committed an offset to compact up to, every replica must reach it.
             if partition.progress.borrow().compaction.to > Offset::ZERO {
                 shared.compact_log(partition).await;
             }
@@ -97,7 +99,8 @@ pub(super) async fn compact(shared: Arc<Shared>) {
 }
 
 impl Shared {
-    /// Advances the partition's compaction goal if that is due. Does nothing on a follower.
+    /// If compaction is due, replicates a command that raises the offset up to which the replicas
+    /// compact their logs. Does nothing on a follower.
     async fn lead_compaction(
         &self,
         partition: &Partition,
@@ -110,8 +113,9 @@ impl Shared {
         let mature_to = match state.to_mature() {
             Some(to) => match self.has_compacted(partition, to).await {
                 ReplicaProgress::Compacted => Some(to),
-                // A replica may be waiting for one more entry to roll its active segment. An idle
-                // topic won't get one, so append a goal that changes nothing.
+                // A replica can compact only closed segments, and closes its active segment only
+                // when the next entry arrives. An idle topic gets no entry, so append a compaction
+                // command that changes nothing.
                 ReplicaProgress::Lagging if is_idle(&partition.replica.log, now) => {
                     Some(Offset::ZERO)
                 }
@@ -135,10 +139,14 @@ impl Shared {
         };
         let group = partition.group();
         match timeout(REQUEST_TIMEOUT, partition.command(Command::Compact(goal))).await {
-            Ok(Ok(())) => debug!(%group, ?goal, "advanced the compaction goal"),
+            Ok(Ok(())) => debug!(%group, ?goal, "told the replicas how far to compact their logs"),
             // The next round retries, on this leader or the next.
-            Ok(Err(err)) => debug!(%group, %err, "cannot advance the compaction goal"),
-            Err(_) => debug!(%group, "timed out while advancing the compaction goal"),
+            Ok(Err(err)) => {
+                debug!(%group, %err, "cannot tell the replicas how far to compact their logs")
+            }
+            Err(_) => {
+                debug!(%group, "timed out while telling the replicas how far to compact their logs")
+            }
         }
     }
 
@@ -171,7 +179,8 @@ impl Shared {
         ReplicaProgress::Compacted
     }
 
-    /// Compacts a partition's closed segments up to its committed goal.
+    /// Compacts a partition's closed segments up to the offset that the leader has committed for
+    /// compaction.
     async fn compact_log(&self, partition: &Partition) {
         let log = Arc::clone(&partition.replica.log);
         let state = partition.progress.borrow().compaction;

@@ -32,7 +32,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// move whenever a busy disk stalls. If it is too long, their partitions stay unavailable.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
 
-/// The oldest unfinished flush, and since when it has been the oldest.
+/// The id of the oldest unfinished disk flush, and since when that flush has been the oldest.
 struct Oldest {
     number: Option<u64>,
     since: Instant,

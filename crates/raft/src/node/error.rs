@@ -9,7 +9,7 @@ use tidelog_types::RaftGroupId;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The vote journal or a log cannot be opened.
+    /// A Raft log, or the file with this node's Raft votes, cannot be opened.
     #[error("cannot open the log of {what}")]
     Log {
         /// Which log: a Raft group's id, or a description.

@@ -34,7 +34,8 @@ pub(super) async fn follow_deaths(shared: Arc<Shared>, mut died: mpsc::Unbounded
     }
 }
 
-/// Starts a failover in every Raft group that has no leader, and returns their number.
+/// Starts a failover in every Raft group that has no leader, and returns the number of those Raft
+/// groups.
 fn take_over(shared: &Shared) -> usize {
     let mut leaderless = shared.replicas();
     leaderless.retain(|replica| replica.misses_leader());

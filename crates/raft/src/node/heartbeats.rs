@@ -30,8 +30,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// idle ones and wakes those that have lost contact with their leader or quorum.
 const SCAN_EVERY_HEARTBEATS: u32 = 4;
 
-/// The maximum number of consecutive heartbeats that repeat only the list id. The next one sends
-/// the full list.
+/// The maximum number of consecutive heartbeats that carry only the id of the list of quiesced Raft
+/// groups. The next heartbeat sends the whole list again.
 const REPEATS_MAX: u32 = 19;
 
 /// On a node with this many Raft groups, a newly bootstrapped one quiesces early. Otherwise, when
@@ -39,8 +39,9 @@ const REPEATS_MAX: u32 = 19;
 /// heartbeats are cheap and a first write is likely to follow soon.
 const MANY_GROUPS: usize = 100;
 
-/// How long such a new Raft group must be idle. A write that was already waiting reaches the log
-/// within this time.
+/// How long a newly bootstrapped Raft group must be idle before it quiesces, on a node with at
+/// least `MANY_GROUPS` Raft groups. A write that was already waiting reaches the log within this
+/// time.
 const UNUSED_AFTER: Duration = Duration::from_millis(100);
 
 /// A heartbeat that was sent, and its response.
@@ -48,7 +49,8 @@ struct Sent {
     node: NodeId,
     at: Instant,
     list: u64,
-    /// The listed Raft groups, in order. Empty if the heartbeat only repeated the list id.
+    /// The quiesced Raft groups that the heartbeat listed, in order. Empty if the heartbeat carried
+    /// only the id of an earlier list.
     groups: Vec<(Arc<Replica>, Term)>,
     /// `None` if the peer did not respond in time.
     reply: Option<v1::BeatReply>,
@@ -57,12 +59,12 @@ struct Sent {
 /// Whether each live peer supports coalesced heartbeats.
 type Support = BTreeMap<NodeId, bool>;
 
-/// The state of the lists that were last sent to the peers.
+/// What this node remembers about the lists of quiesced Raft groups that it last sent to its peers.
 #[derive(Default)]
 struct Lists {
-    /// The list id.
+    /// The id of the current lists. A heartbeat sends only this id while the lists are unchanged.
     list: u64,
-    /// The tracker's change count before the lists were built.
+    /// How many times a local replica had quiesced or woken before the lists were built.
     changes: u64,
     support: Support,
     /// For each peer that got a list, whether its last response said that all listed Raft groups
@@ -72,7 +74,8 @@ struct Lists {
 }
 
 impl Lists {
-    /// Whether rebuilding the lists would produce the same ones.
+    /// Whether the lists of quiesced Raft groups that were last sent are still valid, so that the
+    /// next heartbeats need to carry only their id.
     fn holds(&self, changes: u64, support: &Support) -> bool {
         self.repeats < REPEATS_MAX
             && self.changes == changes
@@ -80,7 +83,8 @@ impl Lists {
             && self.quiesced.values().all(|quiesced| *quiesced)
     }
 
-    /// Returns what to send to each peer: a new list, or an empty one to repeat the previous list.
+    /// Returns the quiesced Raft groups to list in the next heartbeat to each peer. An empty list
+    /// means that nothing has changed, so the heartbeat carries only the id of the previous list.
     fn next(&mut self, shared: &Shared) -> BTreeMap<NodeId, Due> {
         let (changes, support) =
             (shared.heartbeats.change_count(), shared.peers.coalescing_support());
@@ -106,8 +110,8 @@ pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
     let mut due = Instant::now();
     let mut sent: JoinSet<Sent> = JoinSet::new();
     let mut waiting = BTreeSet::new();
-    // Start from the random run id, so that peers don't mistake a list for one from before a
-    // restart.
+    // Number the lists of quiesced Raft groups from a random id chosen at startup, so that a peer
+    // cannot mistake a new list for one that this node sent before a restart.
     let mut lists = Lists { list: shared.run, repeats: REPEATS_MAX, ..Lists::default() };
     loop {
         tokio::select! {
@@ -162,7 +166,8 @@ fn scan(shared: &Shared, support: &Support) -> Idle {
     idle_groups
 }
 
-/// Builds the list for each peer.
+/// For each peer, lists the idle Raft groups that this node leads and that have a replica on that
+/// peer.
 fn build_lists(idle_groups: Idle, support: &Support) -> BTreeMap<NodeId, Due> {
     let mut beats: BTreeMap<NodeId, Due> = BTreeMap::new();
     for (group, replica, state) in idle_groups {
@@ -192,7 +197,8 @@ async fn send(shared: Arc<Shared>, node: NodeId, list: u64, due: Due) -> Sent {
 fn handle_response(shared: &Shared, sent: Sent) -> bool {
     let named = !sent.groups.is_empty();
     let Some(reply) = sent.reply.filter(|reply| named || reply.holds) else { return false };
-    // Wake these before recording the response, which must not confirm their leadership.
+    // Wake the Raft groups whose replica on the peer is awake. Do that before recording the
+    // response, which would otherwise count as the peer confirming this node as their leader.
     for index in &reply.awake {
         if let Some((replica, _)) = sent.groups.get(*index as usize) {
             replica.wake();

@@ -10,7 +10,8 @@ use super::{Kind, Shared, compaction, recycling};
 /// The maximum time that each cleaning step may spend on one Raft group.
 const CLEAN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often the vote journal flushes its lazily recorded commit indexes and durable marks.
+/// How often each log's commit index and last synced index are written to `votes.log`. Between
+/// these writes, they are updated only in memory.
 const VOTES_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) async fn clean(shared: Arc<Shared>) {

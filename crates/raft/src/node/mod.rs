@@ -158,8 +158,9 @@ impl Node {
         let (path, node) = (config.data_dir.join("votes.log"), config.node);
         let votes =
             executor::run(&*env.executor, move || VotesLog::open(disk, path, flusher, node));
-        let votes =
-            votes.await?.map_err(|source| Error::Log { what: "the votes".to_owned(), source })?;
+        let votes = votes
+            .await?
+            .map_err(|source| Error::Log { what: "this broker's Raft votes".to_owned(), source })?;
         let (scrubber, suspects) = scrub::Scrubber::new();
         let shared = Arc::new(Shared {
             scrubber,
@@ -271,7 +272,7 @@ impl Node {
         if is_orderly {
             recycling::delete_all(&self.shared).await;
         }
-        // Flush the lazily recorded commit indexes and durable marks.
+        // Write each log's commit index and last synced index, which may be only in memory.
         self.shared.votes.tick();
         let logs = self.shared.groups().values().map(|hosted| hosted.log()).collect();
         self.stop_tasks();

@@ -16,20 +16,22 @@ use crate::store::disk_space::DiskSpace;
 /// next startup deletes any leftovers.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Lets a log keep its recycled segments for another round, unless the disk is low on space.
+/// Lets a log keep the files of its deleted segments for reuse until the next periodic cleaning,
+/// unless the disk is low on space.
 pub(super) async fn age(shared: &Shared, log: Arc<Log>) {
     let has_space = *shared.space.borrow() == DiskSpace::Enough;
     keep(shared, log, if has_space { shared.config.spares_max } else { 0 }).await;
 }
 
-/// Deletes the recycled segments of all logs. They keep none until their next cleaning round.
+/// Removes the files that all logs have kept from deleted segments for reuse. The logs keep no more
+/// such files until the next periodic cleaning.
 pub(super) async fn delete_all(shared: &Shared) {
     let logs: Vec<_> = shared.groups().values().map(|hosted| hosted.log()).collect();
     join_all(logs.into_iter().map(|log| keep(shared, log, 0))).await;
 }
 
-/// Deletes recycled segments as soon as the disk runs low, so that they never cause a write to be
-/// rejected.
+/// As soon as the disk runs low, removes the files that were kept from deleted segments for reuse,
+/// so that the space they take never causes a write to be rejected.
 pub(super) async fn delete_when_low(shared: Arc<Shared>) {
     let mut space = shared.space.subscribe();
     while space.changed().await.is_ok() {
@@ -47,6 +49,6 @@ async fn keep(shared: &Shared, log: Arc<Log>, max: usize) {
     let dropped = shared.blocking(move || log.drop_recycled());
     let Ok(dropped) = timeout(TIMEOUT, dropped).await else { return };
     if let Err(err) = dropped.and_then(|dropped| dropped.map_err(io::Error::other)) {
-        warn!(%group, %err, "cannot remove recycled segment files");
+        warn!(%group, %err, "cannot remove old segment files that were kept for reuse");
     }
 }

@@ -101,7 +101,7 @@ impl Node {
             if let Err(err) = sequencing.await
                 && err.is_panic()
             {
-                error!(%group, "sequencer panicked: stopping the replica");
+                error!(%group, "the task that appends the partition's batches panicked: stopping the replica");
                 // Transfer leadership first, so that the followers don't have to wait for a
                 // timeout.
                 handle.hand_over(&shared.peers.live()).await;
@@ -238,8 +238,8 @@ impl Node {
         // election timeout.
         ask_successor(group, replica.successors(), &self.shared.peers).await;
         self.close_group(group).await;
-        // Without the marker, the next open could mistake the corruption for a torn write and
-        // truncate it.
+        // Mark the log as corrupt on disk. Otherwise the next open could mistake the corruption for
+        // a write that a crash interrupted, and truncate the log.
         let env = self.log_env();
         let mark = move || Log::mark_damaged(&env, group);
         let marked = self.shared.blocking(mark).await?;
@@ -354,7 +354,8 @@ impl Node {
 
     /// Opens the Raft group's log, or creates it with its `first` entry if this node has no trace
     /// of it. A replica that is only partly present is quarantined, because it may have forgotten a
-    /// vote. Also returns whether the log has an unverified torn tail.
+    /// vote. Also returns whether an incomplete write (a torn tail) was cut from the log, and the
+    /// log has not yet been compared with the other replicas.
     async fn open_log(
         &self,
         group: RaftGroupId,
@@ -367,7 +368,8 @@ impl Node {
                 move || (Log::open(env.clone(), group, config), Log::has_torn_marker(&env, group));
             let (opened, has_marker) = shared.blocking(open).await?;
             opened.map(|opened| {
-                // If the marker cannot be read, assume that it is there: that is always safe.
+                // If the file that records a discarded torn tail cannot be checked, assume that it
+                // exists. That is safe, because it only restricts this replica's votes.
                 let is_torn = opened.torn_bytes > 0 || has_marker.unwrap_or(true);
                 (report_recovery(opened, &shared.scrubber.counters), is_torn)
             })
@@ -383,7 +385,8 @@ impl Node {
             Err(err @ log::OpenError::Corrupt { .. }) => {
                 Err(self.count_corruption(group, err.to_string()))
             }
-            // The corruption was already counted when the log was marked.
+            // The corruption was already counted when it was found and the log was marked as
+            // corrupt.
             Err(err @ log::OpenError::Unfinished { .. }) => quarantined(&err, true),
             Err(err @ (log::OpenError::Missing { .. } | log::OpenError::Exists { .. })) => {
                 quarantined(&err, false)
@@ -408,10 +411,10 @@ impl Node {
 fn report_recovery(opened: log::Opened, counters: &scrub::Counters) -> Arc<Log> {
     let group = opened.log.group();
     if opened.torn_bytes > 0 {
-        warn!(%group, bytes = opened.torn_bytes, "discarded a torn tail; checking it against the other replicas");
+        warn!(%group, bytes = opened.torn_bytes, "discarded an incomplete write at the end of the log; checking with the other replicas that no committed entry was lost");
     }
     for segment in opened.damaged_starts {
-        error!(%group, %segment, "discarded a corrupt checkpoint");
+        error!(%group, %segment, "discarded a corrupt snapshot file; the log entries are unaffected");
         counters.found();
         counters.repaired();
     }

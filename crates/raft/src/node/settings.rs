@@ -60,7 +60,8 @@ pub struct NodeConfig {
     /// The maximum bytes per second that this node reads from disk for all consumers together. 0 is
     /// unlimited. If this is below the produce rate, lagging consumers never catch up.
     pub read_rate_max: u64,
-    /// How replays and high-throughput partitions are throttled in favor of small writes.
+    /// How consumers that read old data, and high-throughput partitions, are throttled in favor of
+    /// small writes.
     pub bulk: BackgroundLimits,
     /// The node rejects records when the disk has fewer free bytes than this. 0 disables the check.
     /// If this is less than a second or two of writes, the disk can still fill up.

@@ -18,7 +18,7 @@ use crate::store::disk_space::DiskSpace;
 pub struct Stats {
     /// The number of completed `fdatasync` calls.
     pub fdatasync_calls: u64,
-    /// The bytes that those calls made durable.
+    /// The bytes written to the logs and to `votes.log`.
     pub synced_bytes: u64,
     /// The number of open replicas.
     pub groups: usize,

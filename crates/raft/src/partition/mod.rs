@@ -53,7 +53,8 @@ pub struct Partition {
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) config: Arc<Mutex<PartitionConfig>>,
-    /// The time that the leader's last retention check used. `None` while its clock is not trusted.
+    /// The wall-clock time of the last retention check. `None` if this replica was not the leader,
+    /// or its clock had jumped ahead and so could not be used to expire records.
     pub(crate) cleaned_at: Arc<Mutex<Option<Timestamp>>>,
     pub(crate) suspects: mpsc::Sender<Suspect>,
     pub(crate) space: watch::Receiver<DiskSpace>,
@@ -85,7 +86,7 @@ impl Partition {
         self.replica.group
     }
 
-    /// Watches the readable range.
+    /// Watches the range of offsets that consumers can read from this replica.
     #[must_use]
     pub fn watch_watermarks(&self) -> watch::Receiver<Watermarks> {
         self.watermarks.clone()
@@ -97,7 +98,7 @@ impl Partition {
         self.progress.clone()
     }
 
-    /// Returns the current readable range.
+    /// Returns the range of offsets that consumers can currently read from this replica.
     #[must_use]
     pub fn watermarks(&self) -> Watermarks {
         Watermarks::of(*self.progress.borrow(), &self.replica.log)

@@ -56,8 +56,9 @@ impl Partition {
         Ok(log::Read::copied(self.read_for(None, from, bytes_max).await?, from))
     }
 
-    /// Like [`Partition::read`], for a streaming reader that yields to foreground writes. Updates
-    /// `pause`, which the caller passes to [`Partition::read_due`] before its next read.
+    /// Like [`Partition::read`], for a streaming consumer whose disk reads are slowed down while
+    /// the node serves small, latency-sensitive writes. Sets `pause` to the delay before the
+    /// consumer's next read, for which the caller passes it to [`Partition::read_due`].
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -153,11 +154,13 @@ impl Partition {
         let log = Arc::clone(&self.replica.log);
         let find = move || log.offset_at(at, watermarks.progress.log_start..watermarks.readable);
         let found = executor::read(&*self.executor, find).await.map_err(storage)?;
-        // A search by timestamp has no offset that could be below the log start.
+        // `read_error` reports an offset below the log start as out of range. A search by timestamp
+        // has no offset, so pass one that is never below it.
         found.map_err(|err| self.read_error(Offset(u64::MAX), &err))
     }
 
-    /// Returns when the leader appended the record at `offset`, or `None` at the readable end.
+    /// Returns when the leader appended the record at `offset`, or `None` if that record is not
+    /// readable yet.
     ///
     /// # Errors
     /// See [`ReadError`].

@@ -47,9 +47,10 @@ impl Partition {
         }
     }
 
-    /// Returns the time that the last [`Partition::retain`] used, or `None` on a follower.
-    /// Compaction reuses it, because every reading of a clock that has jumped ahead makes the jump
-    /// guard trust it a little more.
+    /// Returns the wall-clock time that the last [`Partition::retain`] used, or `None` on a
+    /// follower. Compaction reuses this time instead of checking the clock again. Each check
+    /// accepts a limited step forward, so extra checks would accept a clock that has jumped ahead
+    /// sooner.
     pub(crate) fn cleaned_at(&self) -> Option<Timestamp> {
         let leads = self.replica.leadership.borrow().role == Role::Leader;
         self.cleaned_at.locked().filter(|_| leads)
@@ -67,8 +68,9 @@ impl Partition {
         admitted.await.ok().flatten()
     }
 
-    /// Returns a time that a correct clock has reached or is about to reach, as the jump guard's
-    /// first reference. Zero if the log gives no hint.
+    /// Returns a time, taken from the log, that a correct clock has reached or is about to reach. A
+    /// new leader compares its clock with this time to detect a forward jump. Zero if the log gives
+    /// no hint.
     fn earlier(&self) -> Timestamp {
         let (segments, config) = (self.replica.log.segments(), self.config());
         let oldest = segments.first().map_or(0, |segment| segment.append_time.0);
@@ -82,8 +84,9 @@ impl Partition {
                 let latest = segments.iter().rev().nth(1).or(segments.last());
                 latest.map_or(0, |segment| segment.append_time.0)
             }
-            // With both policies, tombstones expire by the same reading. Prefer deleting late to
-            // deleting early.
+            // If the topic has both retention and compaction, the same clock check also expires
+            // tombstones. Use the earliest time, because deleting late is safer than deleting
+            // early.
             _ => oldest,
         })
     }

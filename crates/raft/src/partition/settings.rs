@@ -57,12 +57,12 @@ pub trait Configs: Send + Sync + fmt::Debug + 'static {
     fn config(&self, group: RaftGroupId) -> Option<PartitionConfig>;
 }
 
-/// How long to wait for a metadata refresh. It must be shorter than a partition's share of a
-/// cleaning round.
+/// How long to wait for this node's metadata to catch up with the controller. It must be shorter
+/// than `CLEAN_TIMEOUT`, the time that the periodic cleaning allows for each partition.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The maximum age of a metadata refresh when a partition deletes data. A shorter age makes a round
-/// over many partitions refresh more often.
+/// A partition may delete data only if this node confirmed within this time that its metadata is
+/// current. With a shorter time, cleaning many partitions needs more such confirmations.
 const REFRESH_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The latest configurations, during one round of cleaning or compaction. The metadata is refreshed

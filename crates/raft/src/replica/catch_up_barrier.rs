@@ -32,7 +32,8 @@ struct Missing {
     removed_at: LogIndex,
     /// The last acked entry, if the disk has lost it.
     lost: Option<LogPosition>,
-    /// After a torn tail, the position that a candidate's log must reach: see [`torn_tail`].
+    /// If an incomplete write was cut from this log at startup: the position that a candidate's log
+    /// must reach to get this replica's vote. See [`torn_tail`].
     required: Option<LogPosition>,
 }
 
@@ -52,7 +53,7 @@ impl Missing {
     fn allows(&self, log: &Log, last: Option<LogPosition>) -> Result<(), String> {
         self.check_recreated(log)?;
         if log.last().max(last) < self.required {
-            return Err("this replica discarded a torn tail that it may have acked".to_owned());
+            return Err("this replica discarded an incomplete write at the end of its log, and may have acked those entries".to_owned());
         }
         match self.lost {
             // A candidate that has the lost entry also has every committed entry before it.
@@ -65,7 +66,9 @@ impl Missing {
 }
 
 impl CatchUpBarrier {
-    /// `torn_in` is the replica's term, if it has discarded a torn tail.
+    /// `removed_at` is the index of the membership entry that removed an earlier replica on this
+    /// node, or 0. `torn_in` is the replica's term, if an incomplete write (a torn tail) was cut
+    /// from its log at startup.
     pub(crate) fn new(removed_at: LogIndex, torn_in: Option<Term>) -> Self {
         let required = torn_in.map(torn_tail::initial_requirement);
         Self(Mutex::new(Missing { removed_at, lost: None, required }))
@@ -76,13 +79,15 @@ impl CatchUpBarrier {
         self.0.locked().allows(log, log.last()).is_ok()
     }
 
-    /// Lowers the position that a torn tail requires. `None` ends the requirement.
+    /// Lowers the position that a candidate's log must reach because this replica discarded a torn
+    /// tail. `None` lifts that restriction.
     pub(super) fn lower_requirement(&self, position: Option<LogPosition>) {
         let mut missing = self.0.locked();
         missing.required = missing.required.min(position);
     }
 
-    /// The position that a torn tail requires, unless the log has reached it.
+    /// The position that a candidate's log must reach because this replica discarded a torn tail.
+    /// `None` if there is no such restriction, or this replica's own log has reached the position.
     pub(super) fn unmet_requirement(&self, log: &Log) -> Option<LogPosition> {
         self.0.locked().required.filter(|required| log.last() < Some(*required))
     }
@@ -106,7 +111,8 @@ impl CatchUpBarrier {
 }
 
 impl Replica {
-    /// Fails if the catch-up barrier forbids this replica to campaign.
+    /// Fails if this replica must not campaign, because it may still lack entries that it once
+    /// acked.
     ///
     /// This also covers a replica that was removed and later recreated empty. A node that missed
     /// the removal still counts it as a voter, and with its vote could become the leader without
@@ -115,16 +121,19 @@ impl Replica {
         self.may_vote_for(self.log.last())
     }
 
-    /// Fails if the catch-up barrier forbids voting for a candidate whose log ends at `last`.
+    /// Fails if this replica must not vote for a candidate whose log ends at `last`, because both
+    /// may lack entries that this replica once acked.
     pub(super) fn may_vote_for(&self, last: Option<LogPosition>) -> Result<(), String> {
         self.barrier.0.locked().allows(&self.log, last)
     }
 
-    /// Raises the barrier if the disk has lost `acked`, which this replica acked to the leader with
-    /// `vote`. If there has been a later leader, the entry may have been truncated legitimately.
+    /// Restricts this replica's part in elections if its disk has lost the entry at `acked`. `vote`
+    /// holds the term and node id of the leader that received the ack. Does nothing if there has
+    /// been a later leader, which may have truncated the entry legitimately.
     pub(super) async fn raise_barrier(self, vote: Vote, acked: LogPosition) {
         let is_lost = self.raft.with_raft_state(move |state| {
-            // Our vote can be lower than the leader's, because the disk may have lost it too.
+            // Our term can be lower than the leader's, because the disk may have lost the saved
+            // term and vote too.
             *state.vote_ref() <= vote && state.log_ids.last().map(position) < Some(acked)
         });
         if !matches!(is_lost.await, Ok(true)) {
@@ -143,19 +152,20 @@ impl Replica {
         self.campaign_when_caught_up();
     }
 
-    /// Re-enables openraft's elections once the log has passed the barrier.
+    /// Re-enables openraft's elections once the log has regained the entries that this replica once
+    /// acked.
     pub(super) fn campaign_when_caught_up(&self) {
         let (raft, log) = (self.raft.clone(), Arc::downgrade(&self.log));
         let barrier = Arc::clone(&self.barrier);
         tokio::spawn(async move {
             while let Some(log) = log.upgrade() {
                 {
-                    // Hold the lock until elections are enabled, so that we don't override a newly
-                    // raised barrier.
+                    // Hold the lock until elections are enabled. Otherwise another task could find
+                    // more lost entries and disable elections, and we would undo that.
                     let mut missing = barrier.0.locked();
                     if missing.allows(&log, log.last()).is_ok() {
-                        // Clear the barrier. If a later leader truncates these entries, they were
-                        // never committed.
+                        // Forget the lost positions. If a later leader truncates the entries there,
+                        // they were never committed.
                         (missing.lost, missing.required) = (None, None);
                         info!(group = %log.group(), "replica has caught up and takes part in elections again");
                         raft.runtime_config().elect(true);

@@ -83,7 +83,8 @@ pub(super) struct Voting {
 impl Voting {
     /// Records that the vote is durable, so its candidate may win at any moment.
     pub(super) fn cast(self) {
-        // Allow more time on slow disks: the winner must also save its own vote, and then its win.
+        // Allow more time on slow disks: before the winner can announce itself, it must write to
+        // disk twice, first its own vote and then the fact that it won.
         let wait_max = WINNER_TIMEOUT.max(self.began.elapsed() * 3);
         let now = Instant::now();
         self.failover.election.locked().cast = Some((now, now + wait_max));
@@ -146,8 +147,8 @@ impl Failover {
 }
 
 impl Replica {
-    /// Whether this replica knows of no working leader. A node that has restarted no longer leads,
-    /// and neither does `asker`, since it is asking for votes.
+    /// Whether this replica knows of no working leader. `asker` is the node that asks for votes. If
+    /// the last known leader is `asker`, or this node before a restart, it no longer leads.
     fn lacks_leader(&self, asker: NodeId) -> bool {
         let now = *self.leadership.borrow();
         let other = now.leader.filter(|leader| *leader != asker && *leader != self.me);
@@ -230,16 +231,17 @@ impl Replica {
 
     /// Campaigns if a quorum grants the failover pre-vote. Returns whether it was granted.
     async fn campaign_if_supported(&self) -> Result<bool, String> {
-        // Read the vote first. If a leader is elected during the pre-vote, the vote changes and we
-        // don't depose it.
+        // Read our current term and vote first. If a leader is elected during the pre-vote, they
+        // change, and `campaign_if_vote` then fails instead of deposing that leader.
         let vote = self.current_vote().await?;
         if !self.is_supported(vote).await {
             return Ok(false);
         }
         match self.campaign_if_vote(vote).await {
             Ok(()) => info!(group = %self.group, "campaigning to replace a failed leader"),
-            // On a restarted leader, openraft rejects a transfer from its own old vote. It has no
-            // lease to override, so a normal election works.
+            // We campaign by simulating a leadership transfer from the old leader. openraft rejects
+            // that if the old leader was this node before a restart. There is no lease to override
+            // in that case, so a normal election works.
             Err(_) if self.current_vote().await == Ok(vote) => {
                 drop(self.raft.trigger().elect(true).await);
             }
@@ -248,7 +250,8 @@ impl Replica {
         Ok(true)
     }
 
-    /// Whether a quorum grants this replica's failover pre-vote.
+    /// Whether a quorum agrees, in a pre-vote, that the leader is lost and that this replica may
+    /// succeed it. `vote` holds this replica's current term.
     async fn is_supported(&self, vote: Vote) -> bool {
         if self.may_campaign().is_err() {
             return false;
@@ -287,7 +290,8 @@ impl Replica {
             && !self.is_electing()
     }
 
-    /// Returns openraft's current vote. The vote in its metrics may be stale.
+    /// Returns this replica's current term and vote. It asks openraft directly, because the copy in
+    /// openraft's metrics may be stale.
     pub(super) async fn current_vote(&self) -> Result<Vote, String> {
         let vote = self.raft.with_raft_state(|state| {
             let vote = state.vote_ref();
@@ -304,7 +308,8 @@ impl Replica {
         self.campaign_if_vote(vote).await
     }
 
-    /// Like [`Self::campaign_now`], but fails if openraft's vote is no longer `vote`.
+    /// Like [`Self::campaign_now`], but fails if this replica's term and vote have changed from
+    /// `vote`.
     async fn campaign_if_vote(&self, vote: Vote) -> Result<(), String> {
         self.quiescence.wake();
         let voting = self.failover.vote();

@@ -67,13 +67,14 @@ impl RequestHandler for Replica {
         &self,
         request: VoteRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
-        // Read before the log, so that a leader's last entry is never older than its leadership.
+        // Read our role before our last entry. If we report that we lead, the entry that we report
+        // must not date from before we became the leader.
         let now = *self.leadership.borrow();
         let (last, supports) = (self.log.last().map(log_id), self.supports(&request));
         if request.leadership_transfer {
             // This is a failover pre-vote from `Replica::fail_over`. Respond without openraft,
-            // which may be blocked on the disk. A replica with a torn tail also needs to know
-            // whether `last` is a leader's.
+            // which may be blocked on the disk. Also say whether we are the leader: a replica that
+            // discarded a torn tail sends this request to learn the leader's last entry.
             let leads =
                 (now.role == Role::Leader).then(|| Vote::new_committed(now.term.0, self.me));
             let response = VoteResponse::new(leads.unwrap_or(request.vote), last, supports);
@@ -115,7 +116,7 @@ impl RequestHandler for Replica {
     fn campaign(&self) -> BoxFuture<'static, Result<(), String>> {
         let replica = self.clone();
         Box::pin(async move {
-            debug!(group = %replica.group, "asked to campaign");
+            debug!(group = %replica.group, "the leader asked this replica to start an election");
             replica.campaign_now().await
         })
     }

@@ -92,7 +92,8 @@ pub(crate) async fn track_leadership(
             }
         }
         if matches!(now.role, Role::Leader | Role::Candidate) {
-            // The timers were paused for a previous leader.
+            // A follower pauses its timers while it hears from its leader. A leader or candidate
+            // needs them running.
             quiescence.pause_timers(false);
         }
         let leads = now.role == Role::Leader;

@@ -198,7 +198,7 @@ impl Replica {
             if matches!(due, Ok(true))
                 && let Err(err) = replica.raft.trigger().snapshot().await
             {
-                debug!(group = %replica.group, %err, "cannot purge the log");
+                debug!(group = %replica.group, %err, "cannot delete old log segments");
             }
         })
     }

@@ -25,8 +25,8 @@ use crate::link::wire;
 /// How long a voter may take to confirm, including the time to reconnect.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Batches confirmations. One round runs at a time, and serves all callers that arrived before it
-/// began.
+/// Lets concurrent reads share the heartbeat rounds that confirm leadership. One round runs at a
+/// time, and serves all callers that arrived before it began.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     begun: AtomicU64,
@@ -99,7 +99,8 @@ impl Replica {
     async fn confirm_with_quorum(&self) -> Result<bool, String> {
         let vote = self.current_vote().await?;
         let leads = vote.is_committed() && vote.leader_id.voted_for == self.me;
-        // The request acts as a heartbeat, so a leader that has resigned must not send it.
+        // The confirmation request acts as a heartbeat. A leader that has begun a leadership
+        // transfer must not send it, or its followers would not replace it.
         if !leads || self.failover.has_resigned(Term(vote.leader_id.term)) {
             return Ok(false);
         }

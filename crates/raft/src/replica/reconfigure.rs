@@ -51,7 +51,9 @@ pub enum MemberStep {
 #[non_exhaustive]
 pub enum MemberError {
     /// This node is not the leader in the given term.
-    #[error("this broker is not the leader of the Raft group in the given term")]
+    #[error(
+        "this broker is not the leader of the Raft group in the term in which the membership change was planned"
+    )]
     NotLeader,
     /// Another failure, described in one line. The change may still have been made.
     #[error("{0}")]

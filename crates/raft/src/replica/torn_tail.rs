@@ -38,16 +38,19 @@ use crate::store::completion;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The bound of the wait, in maximum election timeouts: 36 s by default. It should cover the
-/// restart of a broker, and leave time to recover within a minute of a permanent loss.
+/// How long a replica that discarded a torn tail may block an election while it waits for
+/// unreachable voters, in multiples of the maximum election timeout (36 s by default). It should
+/// cover the restart of a broker, and leave time to recover within a minute of a permanent loss.
 const WAIT_ELECTION_TIMEOUTS: u32 = 8;
 
-/// The required position before any voter has responded, for a replica that restarted in `term`.
+/// The position that a candidate's log must reach to get the vote of a replica that discarded a
+/// torn tail in `term`, until the other voters have reported their logs. It is the start of the
+/// next term.
 pub(crate) const fn initial_requirement(term: Term) -> LogPosition {
     LogPosition { term: Term(term.0 + 1), index: LogIndex::ZERO }
 }
 
-/// A voter's response to a poll.
+/// What another voter reported about its log and its role.
 #[derive(Clone, Copy, Debug)]
 struct Report {
     last: Option<LogPosition>,
@@ -56,8 +59,9 @@ struct Report {
 }
 
 impl Replica {
-    /// Polls the other voters until this replica's log reaches the required position or the wait
-    /// times out. Then removes the marker from the disk.
+    /// Polls the other voters until this replica's log provably has every committed entry that the
+    /// torn tail may have held, or the wait times out. Then removes the marker file that records
+    /// the torn tail.
     pub(crate) async fn verify_torn_tail(self, term: Term, executor: Arc<dyn Executor>) {
         let mut closing = self.closing.subscribe();
         let verified = tokio::select! {
@@ -68,8 +72,8 @@ impl Replica {
         if verified.is_none() {
             return;
         }
-        // The entries that replace the tail must be durable before the replica votes by its own
-        // log again after a crash.
+        // Sync the entries that replaced the torn tail before removing the marker file. Otherwise a
+        // crash could lose them again, and the replica would then vote without any restriction.
         let (done, flushed) = completion::channel();
         self.log.after_flush(done);
         if flushed.await.is_err() {
@@ -78,7 +82,7 @@ impl Replica {
         let log = Arc::clone(&self.log);
         let cleared = executor::run(&*executor, move || log.clear_torn_marker()).await;
         if let Err(err) = cleared.and_then(|cleared| cleared) {
-            warn!(group = %self.group, %err, "cannot remove the torn tail marker");
+            warn!(group = %self.group, %err, "cannot remove the marker file that records a discarded incomplete write");
         }
     }
 
@@ -98,7 +102,7 @@ impl Replica {
                 self.barrier.lower_requirement(position);
             }
             let Some(required) = self.barrier.unmet_requirement(&self.log) else {
-                info!(group = %self.group, "replica lost no committed entry with its torn tail");
+                info!(group = %self.group, "no committed entry is missing after discarding the incomplete write at the end of the log");
                 return Some(());
             };
             if !blocks_election(self.me, &configs, &responses, required) {
@@ -128,8 +132,9 @@ impl Replica {
         configs.await.ok()
     }
 
-    /// Asks with the pre-vote of a failover, which changes nothing at the voter and which every
-    /// version answers with its last entry.
+    /// Asks each voter for its last entry, and whether it is the leader. The request is a failover
+    /// pre-vote, because that changes nothing on the voter and every Tidelog version responds to it
+    /// with its last entry.
     async fn poll_voters(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Report> {
         let mut request = VoteRequest::new(Vote::new(0, self.me), None);
         request.leadership_transfer = true;
@@ -143,8 +148,9 @@ impl Replica {
     }
 }
 
-/// The lowest log end that the reports prove to cover everything that this replica helped to
-/// commit up to `term`. The outer `None` means that they prove nothing; the inner is an empty log.
+/// Returns the lowest position at which a log is sure to hold every entry that this replica helped
+/// to commit up to `term`, judging by the other voters' `reports`. Returns `None` if the reports
+/// don't show that yet, and `Some(None)` if even an empty log is enough.
 fn sufficient_position(
     term: Term,
     others: &BTreeSet<NodeId>,
@@ -156,7 +162,8 @@ fn sufficient_position(
     leaders.map(|leader| leader.last).chain(highest).min()
 }
 
-/// Whether a majority responds, but no responding voter reaches the required position.
+/// Whether only this replica's voting restriction prevents an election: a majority of the voters
+/// responds, but none of their logs reaches `required`.
 fn blocks_election(
     me: NodeId,
     configs: &[BTreeSet<NodeId>],

@@ -25,8 +25,9 @@ use crate::config::{
     Entry, LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id, position,
 };
 
-/// How long to wait for the scrubber to deal with a corrupt checkpoint. The wait is bounded because
-/// that may never happen for the metadata or for a sole replica.
+/// How long to wait for the scrubber to discard a corrupt checkpoint or quarantine the replica. The
+/// wait is bounded because the metadata replica and a partition's only replica are never
+/// quarantined.
 const CHECKPOINT_REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A deterministic state machine that the applier drives.
@@ -60,11 +61,12 @@ pub(crate) struct Applier {
     store: LogStore,
     pub(crate) machine: Box<dyn Machine>,
     pub(crate) applied: Option<LogPosition>,
-    /// The log's tail state as of `applied`.
+    /// The next offset, checksum and other derived state of the log as of the entry `applied`. A
+    /// checkpoint stores it.
     frontier: LogTail,
     membership: StoredMembership,
-    /// The last snapshot that was built or installed, which openraft expects to get back. Shared
-    /// with the builders.
+    /// The last snapshot that was built or installed, which openraft expects to get back. Each
+    /// snapshot [`Builder`] updates it too.
     snapshot: Arc<Mutex<Option<Current>>>,
 }
 
@@ -149,9 +151,9 @@ impl Applier {
     fn snapshot_index(&self) -> Option<LogIndex> {
         let retained = self.machine.retained_from().filter(|_| !canary!(PurgeTakesRetained));
         let keep_from = retained.unwrap_or(Offset(u64::MAX));
-        // The log's first segment counts as `started` although it needs no checkpoint. It must
-        // remain a candidate, or we would pick a later segment and purge records that were never
-        // trimmed.
+        // `started` means that a segment has a checkpoint, or begins at index 0 and needs none. The
+        // segment at index 0 must remain a candidate, or we would pick a later segment and delete
+        // records that are still within retention.
         let segments = self.log.segments();
         let mut needed = segments.iter().rev().filter(|segment| segment.base_offset <= keep_from);
         let oldest = needed.find(|segment| segment.started)?;
@@ -233,7 +235,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 Some(Builder { start, snapshot: Arc::clone(&self.snapshot) })
             }
             failed => {
-                debug!(group = %self.log.group(), ?failed, "cannot read the checkpoint: postponing the purge");
+                debug!(group = %self.log.group(), ?failed, "cannot read the snapshot file: postponing the deletion of old segments");
                 None
             }
         }
@@ -244,7 +246,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     /// starts at the checkpoint.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, start: Checkpoint) -> io::Result<()> {
         let Some(last) = meta.last_log_id.as_ref().map(position) else {
-            return Err(io::Error::other("snapshot without a position"));
+            return Err(io::Error::other("the snapshot does not say which log entries it covers"));
         };
         failpoint!("replica", "install", Before);
         let log = Arc::clone(&self.log);

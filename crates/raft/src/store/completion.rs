@@ -11,7 +11,9 @@ pub(crate) fn channel() -> (Done, impl Future<Output = io::Result<()>> + Send) {
     // The receiver is gone if the caller was cancelled.
     let done: Done = Box::new(move |result| drop(sender.send(result)));
     let completed = async move {
-        let result = receiver.await.map_err(|_| io::Error::other("flusher stopped"))?;
+        let result = receiver
+            .await
+            .map_err(|_| io::Error::other("the disk writer stopped before the write completed"))?;
         result.map_err(|err| io::Error::new(err.kind(), err))
     };
     (done, completed)

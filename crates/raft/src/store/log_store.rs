@@ -121,8 +121,8 @@ impl LogStore {
         read.await?.map_err(|err| self.storage_error(err))?
     }
 
-    /// Converts a log error for openraft. It keeps only the message, so we remember corruption
-    /// separately.
+    /// Converts a log error for openraft. openraft keeps only the error's message, so if the error
+    /// is corruption, we also record that in `damage`.
     fn storage_error(&self, err: log::Error) -> io::Error {
         if err.is_damage() {
             // Keep only the first corruption.

@@ -21,7 +21,8 @@ pub struct Progress {
     pub high_watermark: Offset,
     /// The first offset that may be read.
     pub log_start: Offset,
-    /// The committed compaction goal.
+    /// The offsets up to which the leader has told all replicas to compact their logs and remove
+    /// tombstones.
     pub compaction: partition::Compaction,
 }
 

@@ -31,8 +31,9 @@ const READ_BYTES_MAX: usize = 512 * 1024;
 /// consumers that replay the log.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// The maximum number of pauses that a reader may skip because the partition has grown. With fewer,
-/// a partition that grows in bursts outruns its reader. With more, a reader that was idle can
+/// A throttled consumer skips a pause whenever the partition has grown by half of its last read, so
+/// that it can catch up. This is the maximum number of such skips that it can save up. With fewer,
+/// a partition that grows in bursts outruns the consumer. With more, a consumer that was idle can
 /// saturate the disk for a long time.
 const FREED_READS_MAX: u64 = 32;
 
@@ -96,9 +97,9 @@ impl BackgroundThrottle {
         if self.read_throttle().is_some() { READ_BYTES_MAX } else { usize::MAX }
     }
 
-    /// Charges a completed `read` as a pause before the reader's next one. Charging afterwards
-    /// means that the cost is known, a waiting reader holds no resources, and a reader that gives
-    /// up has used none.
+    /// Sets the pause that `reader` must observe before its next disk read, based on how long
+    /// `read` took. Pausing after a read instead of before it means that the read's cost is known,
+    /// a waiting reader holds no resources, and a reader that gives up has used none.
     pub(crate) fn charge(&self, reader: &mut ReadPause, read: FileRead) {
         let FileRead { began, took, from, next, readable } = read;
         // A reader that has caught up is not background work.
@@ -109,8 +110,9 @@ impl BackgroundThrottle {
         let half = (next.0 - from.0).div_ceil(2);
         let earliest = readable.0.saturating_sub(FREED_READS_MAX * half);
         let since = reader.0.map_or(readable.0, |last| last.grown_to.0.clamp(earliest, readable.0));
-        // A read that skipped its pause only keeps up with the producers. Don't charge it to the
-        // time that all readers share.
+        // If this read began before the previous pause ended, it was allowed because the partition
+        // had grown, and it only keeps up with the producers. Don't count it against the read time
+        // that all consumers share.
         let running = reader.0.map(|last| last.until).filter(|until| *until > began);
         let until = running.unwrap_or_else(|| {
             let tokens = took.as_secs_f64() * f64::from(100 - self.limits.read_percent.max(1));

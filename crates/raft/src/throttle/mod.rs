@@ -31,24 +31,27 @@ impl Throttle {
         Some(Self { rate: NonZeroU64::new(rate)?, free_at: Mutex::new(Instant::now()) })
     }
 
-    /// Returns when everything taken so far is paid for.
+    /// Returns the time at which the rate limit has covered all bytes charged so far, so that more
+    /// work may start.
     #[must_use]
     pub fn free_at(&self) -> Instant {
         *self.free_at.locked()
     }
 
-    /// Charges `bytes`, starting at `at` or after all earlier charges, whichever is later. Returns
-    /// when they are paid for.
+    /// Charges `bytes` against the rate limit, starting at `at` or after all earlier charges,
+    /// whichever is later. Returns the time until which the caller must wait to stay within the
+    /// rate.
     pub fn take(&self, bytes: usize, at: Instant) -> Instant {
         self.charge(bytes as f64, at, None)
     }
 
-    /// Charges `bytes` that were just processed, and waits until they are paid for.
+    /// Charges `bytes` that were just processed, and sleeps long enough to stay within the rate.
     pub(crate) async fn pay(&self, bytes: u64) {
         sleep_until(self.charge(bytes as f64, Instant::now(), None)).await;
     }
 
-    /// Like [`Self::take`], but forgives whatever would not be paid for by `latest`.
+    /// Like [`Self::take`], but never returns a time after `latest`. Any charge beyond that time is
+    /// dropped.
     fn charge(&self, tokens: f64, at: Instant, latest: Option<Instant>) -> Instant {
         let cost = Duration::from_secs_f64(tokens / self.rate.get() as f64);
         let mut free_at = self.free_at.locked();

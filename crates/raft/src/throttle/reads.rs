@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 use super::Throttle;
 
-/// Each second's budget is split into this many reads. With fewer, fsyncs wait behind larger reads.
-/// With more, the timers are too coarse.
+/// One disk read may return at most the per-second rate limit divided by this number. With a lower
+/// number, fsyncs wait behind larger reads. With a higher one, the pauses between reads are too
+/// short for the timers.
 const READS_A_SECOND: u64 = 100;
 
 /// One partition's share of the node's rate limit for consumer reads from disk.

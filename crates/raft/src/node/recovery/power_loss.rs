@@ -97,7 +97,7 @@ impl Node {
             (Arc::clone(&self.shared.env.disk), self.shared.config.data_dir.join(BOOT_FILE));
         let note = move || log::disk::replace(&*disk, &path, STOPPED);
         if let Err(err) = self.shared.blocking(note).await.and_then(|it| it) {
-            info!(%err, "cannot record the clean shutdown");
+            info!(%err, "cannot record on disk that the shutdown was clean");
         }
     }
 
@@ -120,7 +120,7 @@ impl Node {
         others.remove(&self.id());
         for voter in &others {
             let peer = self.shared.peers.get(*voter);
-            // Only the leader accepts an open-ended read.
+            // Ask each voter for the rest of its log. Only the leader accepts such a request.
             let Ok(reading) = LogStream::open(&peer, group, from, None).await else { continue };
             if reading.start.is_some() {
                 self.close_catch_up_log(group).await?;
@@ -185,15 +185,16 @@ impl Node {
         let (env, config) = (self.log_env(), self.commands_log_config());
         let open = move || -> Result<Option<Arc<Log>>, log::OpenError> {
             let salvaged = Log::salvage(&env, group, &config)?;
-            // If the log is also corrupt, it may lack more than its end.
+            // A corrupt log may lack more than its last entries, so it needs a full repair instead.
             Ok(match salvaged {
                 Salvaged::Prefix(log) if Log::is_behind(&env, group)? => Some(log),
                 _ => None,
             })
         };
         let opened = self.shared.blocking(open).await??;
-        let log = opened
-            .ok_or_else(|| RepairError::NoHelp("the local log is also corrupt".to_owned()))?;
+        let log = opened.ok_or_else(|| {
+            RepairError::NoHelp("the local log is corrupt, so it needs a full repair".to_owned())
+        })?;
         self.shared.behind.0.locked().insert(group, Arc::clone(&log));
         Ok(log)
     }
@@ -248,7 +249,8 @@ impl Node {
         }
         if until.is_some_and(|until| reading.end != until) {
             return Err(RepairError::NoHelp(
-                "the most up-to-date log was truncated during the catch-up".to_owned(),
+                "the most up-to-date replica truncated its log while it was being copied"
+                    .to_owned(),
             ));
         }
         let copied = match self.append_all(log, first, reading).await {

@@ -36,7 +36,7 @@ pub enum RepairError {
     #[error("cannot repair from another replica: {0}")]
     NoHelp(String),
     /// The other replicas have already deleted the entries.
-    #[error("the other replicas have already deleted the entries: {0}")]
+    #[error("the other replicas have already deleted the entries that the repair needs: {0}")]
     GivenUp(String),
     /// An operation on the local log failed.
     #[error("cannot update the local log")]
@@ -129,7 +129,8 @@ impl Node {
         self.shared.peers.connect_to_callers();
     }
 
-    /// Adopts the leader's vote, as an append would, unless the local vote is for a later term.
+    /// Saves the leader's term and node id (`vote`) as this replica's vote, as an append request
+    /// from the leader would, unless this replica has voted in a later term.
     ///
     /// Keeping a later vote is safe. No leader was elected in that term before the quarantine, or
     /// one of its voters would have refused to confirm the current leader. So the current leader's
@@ -141,8 +142,11 @@ impl Node {
         vote: Option<&Vote>,
     ) -> Result<(), RepairError> {
         let vote = vote.filter(|vote| vote.is_committed()).map(stored_vote);
-        let vote = vote
-            .ok_or_else(|| RepairError::NoHelp("the leader's response has no vote".to_owned()))?;
+        let vote = vote.ok_or_else(|| {
+            RepairError::NoHelp(
+                "the leader's response does not confirm that it was elected".to_owned(),
+            )
+        })?;
         let votes = &self.shared.votes;
         let held = votes.get(group).and_then(|record| record.vote);
         // Save the vote even if it is unchanged. An earlier attempt may have failed to sync it.
@@ -152,7 +156,8 @@ impl Node {
         Ok(saved.await?)
     }
 
-    /// Completes the log from `reading` and then closes it, so that it can be reopened safely.
+    /// Appends the entries that the leader streams through `reading`, and then closes the log so
+    /// that it can be reopened safely.
     async fn fill(
         &self,
         log: &Arc<Log>,
@@ -188,8 +193,8 @@ impl Node {
         Ok(copied)
     }
 
-    /// Appends `first` and the rest of `reading`. If the local log diverges from the source, it is
-    /// set aside.
+    /// Appends the entries in `first` and then all remaining entries that another replica streams
+    /// through `reading`. If the local log diverges from that replica's, it is discarded.
     pub(in crate::node) async fn append_all(
         &self,
         log: &Arc<Log>,
@@ -235,7 +240,8 @@ impl Node {
         Ok(self.shared.blocking(move || log.purge(upto)).await??)
     }
 
-    /// Scrubs the whole log and repairs corruption in the segments that recovery doesn't read.
+    /// Verifies the whole log and repairs any corruption in its older segments, which are not read
+    /// when a log is opened.
     async fn scrub_and_repair(
         &self,
         log: &Arc<Log>,
@@ -265,7 +271,8 @@ impl Node {
                 }) => {
                     self.shared.repair_segment(log, segment, voters).await?;
                 }
-                // This corruption appeared after the salvage. The next attempt handles it.
+                // This corruption appeared after the log was cut back to its intact prefix. The
+                // next repair attempt handles it.
                 Scrubbed::Damaged(Damage { reason, .. }) => {
                     return Err(RepairError::NoHelp(reason));
                 }
@@ -293,7 +300,7 @@ impl<'a> RepairGuard<'a> {
         group: RaftGroupId,
     ) -> Result<Self, RepairError> {
         if shared.groups().contains_key(&group) {
-            return Err(RepairError::NoHelp("the replica is still open".to_owned()));
+            return Err(RepairError::NoHelp("the local replica is still running".to_owned()));
         }
         if !shared.repairing.locked().insert(group) {
             return Err(RepairError::NoHelp("the replica is already being repaired".to_owned()));
@@ -380,7 +387,7 @@ impl Shared {
         }
         let to = reading.compacted_to;
         Err(RepairError::NoHelp(format!(
-            "node {voter} has compacted up to offset {to}, but {needed} is required"
+            "node {voter} has compacted up to offset {to}, but must reach offset {needed} before its log can be copied"
         )))
     }
 }

@@ -33,8 +33,9 @@ const IDLE: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// The maximum number of queued suspect segments. Further reports are dropped, and the next pass
-/// finds the corruption.
+/// The maximum number of segments that readers have reported as corrupt and that wait to be
+/// checked. Further reports are dropped, and the scrubber's next periodic pass finds the
+/// corruption.
 const SUSPECTS_MAX: usize = 64;
 
 /// The maximum number of replicas that wait to be quarantined.
@@ -122,7 +123,8 @@ impl Counters {
 }
 
 impl Scrubber {
-    /// Returns the scrubber and the queue of suspect segments for its task.
+    /// Returns the scrubber, and the queue in which its task receives the segments that readers
+    /// report as corrupt.
     pub(in crate::node) fn new() -> (Self, mpsc::Receiver<Suspect>) {
         let (suspects, suspected) = mpsc::channel(SUSPECTS_MAX);
         let (quarantines, requests) = mpsc::channel(QUARANTINES_MAX);
@@ -132,8 +134,8 @@ impl Scrubber {
     }
 }
 
-/// Runs the scrubber until the node stops. Suspect segments are checked immediately, concurrently
-/// with the throttled periodic passes.
+/// Runs the scrubber until the node stops. A segment that a reader reports as corrupt is checked
+/// immediately, concurrently with the throttled periodic passes over all logs.
 pub(in crate::node) async fn scrub(shared: Arc<Shared>, suspects: mpsc::Receiver<Suspect>) {
     let ScrubConfig { every, rate_max } = shared.config.scrubbing;
     tokio::select! {
@@ -175,7 +177,8 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
         sleep(IDLE.min(every)).await;
         let logs: BTreeMap<RaftGroupId, u64> =
             shared.groups().iter().map(|(group, hosted)| (*group, hosted.log().bytes())).collect();
-        // Read at twice the required rate, to also cover what is appended meanwhile.
+        // Read at twice the rate that would cover all logs once per period, to also cover what is
+        // appended meanwhile.
         let needed = logs.values().sum::<u64>().saturating_mul(2) / every.as_secs().max(1);
         let rate = needed.max(RATE_MIN).min(rate_max);
         read.retain(|group, _| logs.contains_key(group));
@@ -225,7 +228,7 @@ impl Shared {
         match scrubbed.and_then(|scrubbed| scrubbed) {
             Ok(None) => {}
             Ok(Some(damage)) => {
-                error!(damage, "rewrote the corrupt vote journal");
+                error!(damage, "the file of Raft votes was corrupt: rewrote it from memory");
                 self.scrubber.counters.found();
                 self.scrubber.counters.repaired();
                 report.mended.push(damage);
@@ -268,8 +271,8 @@ impl Shared {
         }
     }
 
-    /// Repairs all corruption in a suspect segment. Returns `true` if the replica must be
-    /// quarantined.
+    /// Checks a segment that was reported as corrupt, and repairs all corruption in it. Returns
+    /// `true` if the replica must be quarantined.
     async fn check_segment(
         &self,
         log: &Arc<Log>,
@@ -312,8 +315,9 @@ impl Shared {
             Ok(stepped) => stepped.map_err(|err| with_sources(&err)),
             Err(err) => Err(err.to_string()),
         };
-        let (pass, scrubbed) =
-            stepped.map_err(|err| warn!(%group, err, "cannot finish scrubbing the log")).ok()?;
+        let (pass, scrubbed) = stepped
+            .map_err(|err| warn!(%group, err, "cannot finish checking the log for corruption"))
+            .ok()?;
         if let Scrubbed::Clean(bytes) = scrubbed {
             self.scrubber.counters.bytes.fetch_add(bytes, Ordering::Relaxed);
         }

@@ -43,8 +43,8 @@ impl From<io::Error> for RecoverError {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogStatus {
-    /// The last entry. Among several replicas, the one with the highest has every entry that any of
-    /// them knows to be committed.
+    /// The position of the replica's last entry. Among several replicas, the one with the highest
+    /// position has every entry that any of them knows to be committed.
     pub last: Option<LogPosition>,
     /// The offset after the last record. Reported only for a local replica.
     pub next_offset: Offset,
@@ -78,8 +78,9 @@ impl Node {
         self.shared.replica(group).is_some_and(|replica| replica.has_majority(lost))
     }
 
-    /// Asks `node` for the status of its replicas. With `fence`, `node` also fences `lost` and
-    /// grants this node the recovery lock for that duration. A zero duration releases the lock.
+    /// Asks `node` for the status of its replicas of `groups`. If `fence` is set, `node` also cuts
+    /// off the `lost` nodes permanently, and for that duration allows no unsafe recovery other than
+    /// this node's (the recovery lock). A zero duration releases the lock.
     ///
     /// # Errors
     /// `node` does not respond, can still reach one of `lost`, or has granted the lock to another
@@ -117,7 +118,7 @@ impl Node {
         response.into_inner().standings.into_iter().map(read).collect()
     }
 
-    /// Fences nodes permanently. This node never talks to them again, even after a restart.
+    /// Fences the `lost` nodes: this node never talks to them again, even after a restart.
     ///
     /// # Errors
     /// One of the nodes is alive or is this node, or the disk failed.
@@ -138,13 +139,15 @@ impl Node {
         Ok(RecoveryLock { shared: Arc::clone(&self.shared), _guard: guard })
     }
 
-    /// Returns the fenced nodes.
+    /// Returns the nodes that were declared permanently lost, with which this node refuses all Raft
+    /// traffic.
     #[must_use]
     pub fn lost(&self) -> BTreeSet<NodeId> {
         self.shared.peers.fence.nodes()
     }
 
-    /// Watches for another broker to report that it has fenced this node, and gives the reason.
+    /// Watches for another broker to refuse this node because this node was declared permanently
+    /// lost. The value is that broker's error message.
     #[must_use]
     pub fn fenced_by_peer(&self) -> watch::Receiver<Option<String>> {
         self.shared.peers.fenced_by_peer()
@@ -174,7 +177,8 @@ impl Node {
         if !members.is_empty() && replica.has_majority(&lost) {
             return Err(RecoverError("the Raft group still has a quorum".to_owned()));
         }
-        // The local term may have advanced since the survey.
+        // The local term may have advanced since the caller collected the replicas' terms for
+        // `above`.
         let (term, last) = replica.recovery_base().await.map_err(RecoverError)?;
         let term = Term(term.0.max(above.0) + TERMS_AHEAD);
         let index = last.map_or(LogIndex::ZERO, |last| last.index.next());
@@ -217,7 +221,8 @@ impl Drop for RecoveryLock {
     }
 }
 
-/// The number of terms to skip. The lost nodes may have held elections that this node never saw.
+/// How far an unsafe recovery raises the term above the highest known one. The lost nodes may have
+/// held elections that this node never saw.
 const TERMS_AHEAD: u64 = 1_000;
 
 impl Shared {

@@ -40,8 +40,8 @@ use crate::throttle::background::BackgroundThrottle;
 /// With more, small batches get an entry each instead of sharing one.
 const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 
-/// The size at which an entry is sealed. Smaller entries cost more headers and fsyncs, and larger
-/// ones add latency.
+/// The size at which the leader stops adding batches to an entry and proposes it. Smaller entries
+/// cost more headers and fsyncs, and larger ones add latency.
 const ENTRY_BYTES_TARGET: usize = 512 * 1024;
 
 /// The maximum total size of the batches in an entry, since the log rejects larger entries. The
@@ -51,11 +51,13 @@ const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum number of batches in an entry, so that they fit in one vectored write.
 const ENTRY_BATCHES_MAX: usize = 256;
 
-/// The delay before a drained sequencer restarts. It drains when openraft rejects a write, usually
-/// because the quorum is not responding.
+/// When openraft rejects a write, usually because the quorum is not responding, the sequencer stops
+/// proposing and waits for its outstanding entries. It then waits this much longer before it
+/// resumes.
 const RESTART_PAUSE: Duration = Duration::from_millis(20);
 
-/// Resolves to an entry's ordinal, the size of its batches, and its outcome.
+/// A proposed entry. Resolves to the entry's sequence number within the term, the size of its
+/// batches, and its outcome.
 type Settled = BoxFuture<'static, (u64, usize, Settlement)>;
 
 /// The state of the sequencer task.
@@ -72,8 +74,9 @@ pub(crate) struct SequencerTask {
     open: Open,
     in_flight: FuturesUnordered<Settled>,
     bytes_in_flight: usize,
-    /// The callers that wait for each ticket, and whether each is a duplicate. A retry waits for
-    /// the same ticket as the original.
+    /// The callers that wait for each accepted batch, keyed by the id (ticket) that the sequencer
+    /// gave the batch. The flag marks a producer's retry, which waits under the same id as the
+    /// original.
     waiting: BTreeMap<u64, SmallVec<[(Reply, bool); 1]>>,
 }
 
@@ -195,7 +198,7 @@ impl SequencerTask {
             }
             // A later term has begun, and we will be notified of it shortly.
             Err(err) => {
-                debug!(group = %self.replica.group, %err, "sequencer is waiting for the next term")
+                debug!(group = %self.replica.group, %err, "not accepting writes yet: a later term has already begun")
             }
         }
     }
@@ -220,7 +223,7 @@ impl SequencerTask {
         if let Err(err) = sequencer.restart(&machine) {
             // No entries are in flight, so it is safe to start over from the applied state in the
             // same term.
-            error!(group = %self.replica.group, %err, "sequencer is out of step with the log: restarting it");
+            error!(group = %self.replica.group, %err, "the leader's record of its proposed batches does not match the log: rebuilding it from the applied state");
             self.end();
             if self.replica.metrics().vote.leader_id.term == term.0 {
                 self.start(term).await;
@@ -261,8 +264,8 @@ impl SequencerTask {
         self.seal().await;
     }
 
-    /// Handles a control request. No entry is open, because [`SequencerTask::take`] seals before it
-    /// returns.
+    /// Handles a control request. No accepted batch is waiting to be proposed at this point,
+    /// because [`SequencerTask::take`] proposes its batches before it returns.
     async fn handle_control(&mut self, control: ControlRequest) {
         debug_assert!(
             self.open.body.is_empty(),
@@ -321,7 +324,7 @@ impl SequencerTask {
         reply.send(answer);
     }
 
-    /// Seals the open entry and proposes it.
+    /// Proposes the batches accepted so far as one Raft entry.
     async fn seal(&mut self) {
         let now = self.clock.now();
         let Some(sequencer) = &mut self.sequencer else { return };
@@ -375,7 +378,8 @@ impl SequencerTask {
         let Some(sequencer) = &mut self.sequencer else { return };
         let answers = sequencer.settled(ordinal, settlement);
         if sequencer.state() != State::Running {
-            // Drop the unsealed batches. The sequencer tells their producers to retry.
+            // Drop the batches that were accepted but not yet proposed. The sequencer tells their
+            // producers to retry.
             self.open = Open::default();
         }
         let ended = sequencer.state() == State::Ended;

@@ -7,7 +7,8 @@ use tidelog_state::partition::PRODUCER_KEPT_MS_MIN;
 use tidelog_types::Timestamp;
 use tokio::time::Instant;
 
-/// A further gain of more than this counts as a new jump. A smaller gain is treated as drift.
+/// If a clock that has already jumped ahead gains more than this on top, that counts as a new jump.
+/// A smaller gain is treated as drift.
 const JUMP_MS_MIN: i64 = 1_000;
 
 /// Follows the wall clock, but accepts a forward jump only after it has lasted for the minimum
@@ -41,7 +42,8 @@ impl Reading {
 }
 
 impl SteadyClock {
-    /// Returns the filtered time, given the wall-clock reading `now`.
+    /// Returns the wall-clock reading `now`, minus any forward jump that has not lasted long enough
+    /// to be accepted.
     pub(super) fn read(&mut self, now: Timestamp) -> Timestamp {
         let since = *self.since.get_or_insert_with(|| Reading::new(now));
         if now <= since.now() {

@@ -6,9 +6,10 @@ use tokio::time::Instant;
 use super::{Phase, Quiescence};
 
 impl Quiescence {
-    /// Quiesces, or stays quiesced, under `leader`, whose `list` includes this Raft group. Returns
-    /// `false` if the replica declines. `may` checks that an awake replica has the leader's whole
-    /// log.
+    /// Quiesces this follower, or keeps it quiesced, because a coalesced heartbeat from `leader`
+    /// named its Raft group as idle in `term`. `list` is the id that later heartbeats send in place
+    /// of that list of Raft groups. `may` checks that an awake replica has the leader's whole log.
+    /// Returns `false` if the replica declines.
     pub(crate) fn follow(
         &self,
         leader: NodeId,
@@ -47,8 +48,9 @@ impl Quiescence {
         }
     }
 
-    /// Returns when a quiesced follower last heard its leader, counting heartbeats that only
-    /// repeated the list id.
+    /// Returns when a quiesced follower last heard from its leader. `named` is when a heartbeat
+    /// last named this Raft group, in a list with the id `list`. Later heartbeats that carry only
+    /// that id count too.
     pub(super) fn heard(&self, leader: NodeId, list: u64, named: Instant) -> Instant {
         self.heartbeats.heard(leader, list).map_or(named, |at| at.max(named))
     }

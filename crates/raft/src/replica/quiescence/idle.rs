@@ -84,7 +84,8 @@ impl Replica {
         tokio::spawn(async move { replica.wake_leader().await });
     }
 
-    /// Offers to quiesce if this replica is the leader and every member has its whole log.
+    /// If this replica is the leader and every member has its whole log, asks the members to
+    /// quiesce. `able` holds the peers that support coalesced heartbeats.
     pub(crate) fn try_quiesce(&self, able: &BTreeSet<NodeId>) {
         let now = *self.leadership.borrow();
         if now.role != Role::Leader || !now.ready || self.failover.has_resigned(now.term) {
@@ -141,9 +142,10 @@ impl Replica {
             }))
     }
 
-    /// Offers to quiesce if the replica has been idle for `after` and all members are in `able`,
-    /// the peers that support it. Returns the state to list in the next coalesced heartbeat, if
-    /// any.
+    /// Asks the members to quiesce if this leader has been idle for `after` and all of them are in
+    /// `able`, the peers that support coalesced heartbeats. If this replica is a leader that is
+    /// quiesced or has asked to be, returns what the next coalesced heartbeat should say about its
+    /// Raft group.
     pub(crate) fn poll_quiescence(
         &self,
         after: Option<QuiesceAfter>,

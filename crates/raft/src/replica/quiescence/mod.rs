@@ -65,7 +65,8 @@ pub(crate) enum Phase {
     Following {
         leader: NodeId,
         term: Term,
-        /// The id of the last list that included this Raft group. `heard` is when it arrived.
+        /// The id of the leader's last list of quiesced Raft groups that included this one. `heard`
+        /// is when that list arrived.
         list: u64,
         heard: Instant,
     },
@@ -184,8 +185,9 @@ impl Quiescence {
         });
     }
 
-    /// Returns the state to list in the next coalesced heartbeat, if this is a leader that is
-    /// quiesced or offering to be. Wakes a leader or follower whose wait has timed out.
+    /// If this replica is a leader that is quiesced or has asked to be, returns what the next
+    /// coalesced heartbeat should say about its Raft group. Wakes a leader whose members have not
+    /// responded in time, and a follower whose leader has been silent for too long.
     pub(crate) fn poll(&self) -> Option<IdleLeader> {
         let now = Instant::now();
         let (state, timed_out) = match &*self.phase.borrow() {
