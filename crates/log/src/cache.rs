@@ -11,10 +11,10 @@ use crate::segment::Segment;
 
 /// Limits the memory that all logs of a broker use to cache entries.
 ///
-/// Each flush queues a ticket for the entries that it made evictable. When the cache is over
-/// budget, the oldest tickets are evicted first, whichever log they belong to. Unflushed entries
-/// cannot be evicted, so a stalled disk can push the cache over budget. [`CacheBudget::is_overrun`]
-/// then tells leaders to apply backpressure.
+/// Each flush queues a ticket, which names a log and the flushed entries that may now be evicted.
+/// When the cache is over budget, the entries of the oldest tickets are evicted first, whichever
+/// log they belong to. Unflushed entries cannot be evicted, so a stalled disk can push the cache
+/// over budget. [`CacheBudget::is_overrun`] then tells leaders to apply backpressure.
 #[derive(Debug)]
 pub struct CacheBudget {
     bytes_max: u64,
@@ -39,7 +39,8 @@ struct Hot {
 /// replicas. Smaller: producers notice short disk stalls. Larger: uses more memory.
 pub const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
 
-/// Stale tickets are not swept until the queue is longer than this.
+/// The eviction queue is searched for tickets whose entries are no longer cached only once it is
+/// longer than this.
 const SWEEP_TICKETS_MIN: usize = 1024;
 
 #[derive(Debug)]

@@ -23,7 +23,7 @@ use crate::wire::Reader;
 pub struct Checkpoint {
     /// The first index of the segment.
     pub index: LogIndex,
-    /// The log tail just before `index`.
+    /// The state of the log just before `index`: its last entry, next offset and checksum.
     pub frontier: LogTail,
     /// The encoded state machine and membership before `index`. This crate does not interpret them.
     pub machine: Bytes,

@@ -30,7 +30,8 @@ pub struct SegmentHead {
     pub group: RaftGroupId,
     /// The random number that every CRC in the file is seeded with.
     pub generation: u64,
-    /// The log tail just before this segment's first entry.
+    /// The state of the log just before this segment's first entry: its last entry, next offset and
+    /// checksum.
     pub frontier: LogTail,
     /// The length of the file.
     pub bytes: u64,
@@ -116,7 +117,8 @@ pub struct Segment {
     head: SegmentHead,
     file: Arc<dyn File>,
     scanner: Scanner,
-    /// The log tail that the next entry must follow. It is unknown right after a corrupt range.
+    /// The state of the log after the previous entry, which the next entry must continue. It is
+    /// unknown right after a corrupt range.
     log_tail: Option<LogTail>,
     ended: bool,
 }

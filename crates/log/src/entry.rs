@@ -54,11 +54,12 @@ pub struct NewEntry {
     /// For records, the sequence number of this proposal within its term, from zero. Other kinds
     /// ignore it.
     pub ordinal: u64,
-    /// The body: one batch per part for records, no part for a no-op, and one opaque part
-    /// otherwise.
+    /// The body, as a list of byte strings (parts). An entry of records has one part per batch, a
+    /// no-op has none, and other kinds have one opaque part.
     pub body: SmallVec<[Bytes; 1]>,
-    /// On a follower, the leader's chain checksum for this entry. A mismatch is rejected as
-    /// corruption. Setting it also makes the log verify the CRC of every batch.
+    /// On a follower, the leader's checksum over its log up to and including this entry. If this
+    /// log computes a different value, the entry is rejected as corrupt. Setting it also makes the
+    /// log verify the CRC of every batch.
     pub expect_chain: Option<u32>,
     /// If the sending replica has compacted this entry: the size and CRC of each part before
     /// compaction, one for each part of `body`.
@@ -77,14 +78,15 @@ pub struct Header {
     pub append_time: Timestamp,
     /// The sequence number of this record proposal within its term.
     pub ordinal: u64,
-    /// The ordinal that the next entry with records must carry in this term.
+    /// The sequence number (`ordinal`) that the next entry with records must carry in this term.
     pub ordinal_next: u64,
     /// The offset of the entry's first record, or the log's next offset if it has no records.
     pub base_offset: Offset,
-    /// The number of offsets that the entry's batches cover. It is 0 for other kinds and for void
-    /// entries.
+    /// The number of offsets that the entry's batches cover. It is 0 for entries without records,
+    /// and for records that the log ignores (see `void`).
     pub offsets_taken: u32,
-    /// Whether these records have an out-of-order ordinal. They take no offsets, and the state
+    /// Whether the log ignores this entry's records, because the leader's previous proposal is
+    /// missing (`ordinal` is out of sequence). The records then take no offsets, and the state
     /// machine must reject them.
     pub void: bool,
     /// The chain checksum. It covers the previous entry's chain checksum, this header, and the CRCs
@@ -132,12 +134,13 @@ impl Header {
 pub struct Entry {
     /// Everything except the body.
     pub header: Header,
-    /// For records, the header of each batch, with its assigned base offset. The batches of a void
-    /// entry take no offsets, so they all have the entry's base offset.
+    /// For records, the header of each batch, with its assigned base offset. If the log ignores the
+    /// records ([`Header::void`]), they take no offsets and all batches have the entry's base
+    /// offset.
     pub batches: SmallVec<[Info; 1]>,
     /// The entry's payload.
     pub body: Body,
-    /// If the entry was compacted: the size and CRC of each part before compaction.
+    /// If the entry was compacted: the size and CRC of each batch before compaction.
     pub original: Option<SmallVec<[Part; 1]>>,
 }
 

@@ -46,14 +46,16 @@ use tidelog_types::{LogIndex, LogPosition, Offset, Term, Timestamp, canary};
 use crate::entry::{Header, Kind};
 use crate::wire::Reader;
 
-/// The size of an envelope without its part table.
+/// The size of the fixed part of an entry's on-disk header (its envelope). The table of the body's
+/// parts follows it.
 pub(crate) const ENVELOPE_BYTES_MIN: usize = 80;
-/// The size of one row of the part table.
+/// The size of one row in the table that gives the size and CRC of each part of an entry's body.
 pub(crate) const PART_BYTES: usize = 8;
-/// Envelopes begin at multiples of this.
+/// Each entry begins at a byte position that is a multiple of this.
 pub(crate) const ALIGN: u64 = 8;
 
-/// The first four bytes of every envelope in a file of this generation.
+/// The first four bytes of every entry in a segment file. They are derived from `generation`, the
+/// random number in that file's header.
 pub(crate) fn tag(generation: u64) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(b"envelope"), &generation.to_be_bytes()).to_be_bytes()
 }
@@ -84,7 +86,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// The parts as they were appended, which the chain checksum covers.
+    /// The sizes and CRCs of the parts before any compaction. The running checksum over the log
+    /// (`chain`) covers these, so compaction does not change it.
     pub(crate) fn appended(&self) -> &[Part] {
         self.original.as_ref().unwrap_or(&self.parts)
     }
@@ -169,7 +172,8 @@ impl Sink for SmallVec<[u8; 96]> {
     }
 }
 
-/// Encodes an envelope with its local fields set to zero. [`seal`] fills them in.
+/// Encodes an entry's on-disk header. The fields that differ between replicas are left zero, and
+/// [`seal`] fills them in.
 pub(crate) fn encode(header: &Header, table: &Table, out: &mut impl Sink) {
     let kind = if table.original.is_some() { COMPACTED } else { header.kind as u8 };
     put(header, kind, table.body_bytes(), &table.parts, out);
@@ -214,7 +218,8 @@ pub(crate) fn chain(previous: u32, header: &Header, table: &Table) -> u32 {
     crc
 }
 
-/// Sets the local fields of an encoded envelope.
+/// Fills in the fields of an encoded entry header that differ between replicas: the tag, the synced
+/// end and the CRC. `heads` yields the first 21 bytes of each batch, which that CRC also covers.
 pub(crate) fn seal<'a>(
     envelope: &mut [u8],
     synced_end: LogIndex,
@@ -270,7 +275,7 @@ impl Envelope {
         let body_bytes = reader.u32();
         let (parts, total) = read_parts(&mut reader, part_count);
         if total != u64::from(body_bytes) {
-            return Err(Flaw::Bad("part sizes do not add up to the body size"));
+            return Err(Flaw::Bad("the sizes in the entry header do not add up to its body size"));
         }
         let is_compacted = kind_number == COMPACTED;
         let original = is_compacted.then(|| read_parts(&mut reader, part_count));
@@ -293,7 +298,8 @@ impl Envelope {
         let kind = if is_compacted { Some(Kind::Records) } else { Kind::from_number(kind_number) };
         let kind = kind.ok_or(Flaw::NewerKind(kind_number))?;
         let body_bytes = u32::try_from(appended_bytes);
-        let body_bytes = body_bytes.map_err(|_| Flaw::Bad("original body size is out of range"))?;
+        let body_bytes = body_bytes
+            .map_err(|_| Flaw::Bad("the entry's size before compaction is out of range"))?;
         if !is_in_range(position.index, base_offset, offsets_taken) {
             return Err(Flaw::Bad("index or offset is out of range"));
         }
@@ -362,7 +368,7 @@ pub(crate) fn inspect_batch(part: &Bytes) -> Result<Info, String> {
     let info = Info::read(part).map_err(|err| err.to_string())?;
     if info.bytes as usize != part.len() {
         return Err(format!(
-            "batch header says {} bytes, but the part has {}",
+            "batch header says {} bytes, but the batch has {}",
             info.bytes,
             part.len()
         ));

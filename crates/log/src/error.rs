@@ -71,7 +71,8 @@ pub enum Error {
         /// A description of the problem.
         reason: String,
     },
-    /// An entry's chain checksum differs from the leader's, so one of the two logs is corrupt.
+    /// The checksum over the log up to this entry differs from the leader's, so one of the two logs
+    /// is corrupt.
     #[error(
         "log differs from the leader's at entry {index}: checksum {chain:08x}, expected {expected:08x}"
     )]

@@ -75,7 +75,8 @@ impl Submitted {
         }
         match job.upgrade() {
             Some(job) => flusher.submit(job),
-            // The log is being dropped, so there is nothing to flush. Just release the id.
+            // The log is being dropped, so there is nothing to flush. Unregister the flush, or it
+            // would look like a hung disk.
             None => drop(self.begin(in_flight)),
         }
     }

@@ -13,9 +13,9 @@ use crate::wire::Reader;
 
 /// The state at the end of a log: everything that the next entry's header depends on.
 ///
-/// Offsets are derived, not replicated. Every replica runs [`LogTail::step`] over the same
-/// entries, so Raft's Log Matching Property makes them agree on offsets, void entries, append times
-/// and chain checksums.
+/// Offsets are derived, not replicated. Every replica runs [`LogTail::step`] over the same entries,
+/// so Raft's Log Matching Property makes them agree on offsets, append times, checksums, and on
+/// which records to ignore because they were proposed out of sequence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogTail {
     /// The position of the last entry, or `None` if the log never had one.
@@ -24,11 +24,12 @@ pub struct LogTail {
     pub next_offset: Offset,
     /// The term of the last entry, which `ordinal_next` refers to.
     pub ordinal_term: Term,
-    /// The ordinal that the next record entry of that term must have. Each term starts at 0.
+    /// The sequence number that the next entry with records must carry, if it is proposed in
+    /// `ordinal_term`. Each term starts at 0.
     pub ordinal_next: u64,
     /// The newest append time so far.
     pub append_time: Timestamp,
-    /// The chain checksum of the last entry, or 0 if the log never had one.
+    /// The running checksum over all entries so far, or 0 if the log never had an entry.
     pub chain: u32,
 }
 
@@ -55,7 +56,7 @@ impl LogTail {
         Ok(self.place(entry, &Inspected::of(entry)?)?.header)
     }
 
-    /// Like [`LogTail::step`], for a body that has already been inspected.
+    /// Like [`LogTail::step`], for an entry whose body has already been parsed and checked.
     pub(crate) fn place(&self, entry: &NewEntry, body: &Inspected) -> Result<Placed, Error> {
         let NewEntry { position, kind, ordinal, .. } = *entry;
         if position.index != self.next_index()
@@ -152,7 +153,7 @@ impl Inspected {
             .map_err(|reason| Error::BadBody { index: entry.position.index, reason })
     }
 
-    /// Adds the `original` part table of an entry that another replica compacted.
+    /// If another replica compacted this entry, records the `original` size and CRC of each batch.
     fn compacted_from(
         mut self,
         kind: Kind,
@@ -161,7 +162,7 @@ impl Inspected {
         let Some(original) = original else { return Ok(self) };
         if kind != Kind::Records || original.len() != self.table.parts.len() {
             return Err(format!(
-                "a {kind:?} entry with {} parts cannot be compacted from {} parts",
+                "a compacted {kind:?} entry has {} batches, but lists the original sizes of {}",
                 self.table.parts.len(),
                 original.len()
             ));
@@ -180,11 +181,15 @@ impl Inspected {
             Kind::Records => 1..=usize::from(u16::MAX),
         };
         if !parts_wanted.contains(&body.len()) {
-            return Err(format!("a {kind:?} entry cannot have {} parts", body.len()));
+            return Err(format!(
+                "a {kind:?} entry cannot have {} batches or other payloads",
+                body.len()
+            ));
         }
         let mut inspected = Self::default();
         for part in body {
-            let bytes = u32::try_from(part.len()).map_err(|_| "part exceeds 4 GiB".to_owned())?;
+            let bytes =
+                u32::try_from(part.len()).map_err(|_| "payload exceeds 4 GiB".to_owned())?;
             let crc = if kind == Kind::Records {
                 let info = envelope::inspect_batch(part)?;
                 if verify {
@@ -212,8 +217,8 @@ pub(crate) struct Placed {
     pub(crate) batches: SmallVec<[Info; 1]>,
 }
 
-/// Assigns a base offset to each batch. The batches of a void entry take no offsets, so they all
-/// get the entry's base offset.
+/// Assigns a base offset to each batch. If the log ignores the entry's records ([`Header::void`]),
+/// they take no offsets and all batches get the entry's base offset.
 fn stamped(header: &Header, batches: &[Info]) -> SmallVec<[Info; 1]> {
     let mut base = header.base_offset;
     batches

@@ -125,7 +125,7 @@ impl Log {
     }
 }
 
-/// The start of a segment that either exists or is planned.
+/// The start of a segment, whose file either exists or will be created by the next flush.
 struct Boundary {
     log_tail: LogTail,
     has_checkpoint: bool,

@@ -10,8 +10,7 @@
 //!   expired tombstone.
 //! - Segments are rewritten oldest first, and each is durable before the next. So even after a
 //!   crash, a tombstone is never removed before the records that it supersedes.
-//! - A pass only considers records below its goal, which is committed, so a Raft truncation cannot
-//!   affect them.
+//! - A pass only considers committed records, so a Raft truncation cannot affect them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -104,8 +103,9 @@ enum Phase {
 }
 
 impl Compaction {
-    /// Starts a pass up to `goal`, which must be committed. Records above [`Compacted::to`] and
-    /// records in the active segment are kept.
+    /// Starts a pass that compacts the log up to the offsets in `goal`, which must cover only
+    /// committed records. Records above [`Compacted::to`] and records in the active segment are
+    /// kept.
     #[must_use]
     pub fn new(log: Arc<Log>, goal: Compacted, limits: CompactLimits) -> Self {
         let since = log.uncompactions();
@@ -351,8 +351,8 @@ impl Rule {
     }
 }
 
-/// The batches of an entry that can be compacted, with their assigned offsets. A void entry has
-/// none, because it takes no offsets.
+/// The batches of an entry that can be compacted, with their assigned offsets. Returns none for an
+/// entry whose records the log ignores ([`Header::void`]), because they have no offsets.
 fn batches(entry: &Entry) -> Result<Vec<(Info, Bytes)>, Error> {
     if entry.header.kind != Kind::Records || entry.header.void {
         return Ok(Vec::new());

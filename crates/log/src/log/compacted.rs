@@ -86,13 +86,15 @@ impl Log {
         self.state().compacted
     }
 
-    /// How many times the compaction progress has been invalidated.
+    /// How many times a repair, truncation or reset has invalidated the record of how far the log
+    /// is compacted.
     pub(super) fn uncompactions(&self) -> u64 {
         self.state().uncompactions
     }
 
-    /// Saves the progress of a pass, unless [`Log::uncompactions`] has changed from `since` while
-    /// the pass ran. Blocks.
+    /// Saves how far a compaction pass got. `since` is the value of [`Log::uncompactions`] when the
+    /// pass began. If that has changed, the log was modified during the pass and nothing is saved.
+    /// Blocks.
     pub(super) fn note_compacted(&self, compacted: Compacted, since: u64) -> io::Result<()> {
         let _maintenance = lock(&self.maintenance_lock);
         if self.uncompactions() != since || self.poisoned().is_some() {

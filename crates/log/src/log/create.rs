@@ -21,8 +21,8 @@ use crate::full_disk::Failure;
 use crate::log_tail::LogTail;
 use crate::segment::{Head, Segment};
 
-/// A log that is built and synced but not yet installed. If it is dropped or the broker crashes,
-/// the Raft group still has no log.
+/// A new log that is synced in a temporary directory, but not yet renamed into place. If it is
+/// dropped or the broker crashes, the Raft group still has no log.
 #[derive(Debug)]
 pub struct NewLog(Arc<Log>);
 

@@ -19,16 +19,16 @@ use crate::entry::Kind;
 use crate::flusher::FlushJob;
 use crate::segment::Segment;
 
-/// Once this many bytes are unsynced, they are synced without waiting for the tick. Smaller: more
-/// fsyncs. Larger: the disk idles between ticks, and rolling a segment, which waits for a full
-/// sync, takes longer.
+/// Once this many bytes are unsynced, they are synced without waiting for the once-a-second sync. A
+/// smaller value causes more fsyncs. With a larger one, the disk idles between syncs, and rolling a
+/// segment, which waits for a full sync, takes longer.
 const OVERDUE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The deferred sync state of one log.
 pub(super) struct DeferredSync {
     /// Whether the topic's durability allows deferred syncs.
     wanted: AtomicBool,
-    /// Whether `runs_ahead` is durably set in the vote record.
+    /// Whether `votes.log` durably records that this log may ack entries before it syncs them.
     recorded: AtomicBool,
     /// The job that syncs the acknowledged entries.
     job: Arc<dyn FlushJob>,
@@ -84,7 +84,7 @@ impl Log {
                 .all(|cached| matches!(cached.header.kind, Kind::Records | Kind::Blank))
     }
 
-    /// Schedules a sync for the next tick.
+    /// Schedules this log to be synced with the broker's next once-a-second sync.
     pub(super) fn sync_later(&self) {
         self.env.votes.sync_later(self.group, &self.deferred_sync.job);
     }
@@ -98,7 +98,8 @@ impl Log {
 
     /// Syncs the entries written so far, without blocking further writes.
     fn sync_deferred(&self) {
-        // Block truncation, so that the durable mark cannot be raised beyond the end of the log.
+        // Block truncation during the sync. Otherwise we could record entries as synced that were
+        // removed meanwhile, and recovery would report them as lost.
         let _maintenance = lock(&self.maintenance_lock);
         let (segment, end) = {
             let state = self.state();
@@ -121,15 +122,15 @@ impl Log {
         self.env.votes.raise_mark(self.group, state.synced_end);
     }
 
-    /// After an I/O failure, marks the log as behind if it has unsynced entries. Acknowledged
-    /// entries may be gone at the next startup even without a power loss, so the replica must catch
-    /// up before it rejoins.
+    /// After an I/O failure, writes a marker file if the log has unsynced entries. Acknowledged
+    /// entries may then be gone at the next startup even without a power loss, and the marker makes
+    /// the replica catch up before it rejoins its Raft group.
     pub(super) fn mark_behind_if_unsynced(&self) {
         if self.state().is_synced() {
             return;
         }
         if let Err(err) = Self::mark_behind(&self.env, self.group) {
-            // The log is already poisoned, so the first error is the one that is kept.
+            // The log has already failed, and keeps reporting that first error instead of this one.
             self.poison(io::Error::other(err));
         }
     }
@@ -166,8 +167,8 @@ impl Log {
         }
     }
 
-    /// Poisons the log if the sync failed. This must happen under the sync lock: the kernel reports
-    /// the error only once, so the next sync would falsely succeed.
+    /// Fails the log permanently if the sync failed. This must happen under the sync lock: the
+    /// kernel reports the error only once, so the next sync would falsely succeed.
     fn poison_on_failure(&self, synced: io::Result<()>) -> io::Result<()> {
         synced.map_err(|err| {
             let poison = Arc::clone(self.state().poison.get_or_insert_with(|| Arc::new(err)));

@@ -15,13 +15,14 @@ use crate::envelope;
 /// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 1024;
 
-/// Entries encoded for a vectored write. Envelopes and padding share one buffer, and bodies are
-/// referenced without copying.
+/// Entries encoded for a vectored write. Their on-disk headers and padding share one buffer, and
+/// their bodies are referenced without copying.
 pub(super) struct Encoded {
     arena: Vec<u8>,
     pieces: Vec<Piece>,
     pub(super) bytes: u64,
-    /// The end marker that follows the last entry in a recycled file. `bytes` does not include it.
+    /// The bytes that mark the end of the entries in a reused segment file, where old data follows.
+    /// `bytes` does not include them.
     pub(super) end_mark: Vec<u8>,
 }
 

@@ -34,11 +34,12 @@ pub struct Env {
     pub disk: Arc<dyn Disk>,
     /// The data directory, which must exist.
     pub data: PathBuf,
-    /// The broker's votes file, which also holds the durable marks.
+    /// The file with the votes of all Raft groups on this broker. It also records how far each log
+    /// is known to be synced.
     pub votes: Arc<VotesLog>,
     /// The executor for flush jobs.
     pub flusher: Arc<dyn Flusher>,
-    /// The source of segment generations.
+    /// The source of the random number (generation) that seeds the CRCs in each new segment file.
     pub generations: Generations,
 }
 
@@ -54,8 +55,9 @@ pub struct Config {
     /// A segment is rolled before it exceeds this size. Default 64 MiB. Smaller: more files and
     /// checkpoints. Larger: retention is coarser and recovery reads more.
     pub segment_bytes: u64,
-    /// The distance in bytes between index points. Default 4 KiB. Smaller: larger index files.
-    /// Larger: each lookup on disk reads more.
+    /// The distance in bytes between the entries that a segment's sparse index points to, like
+    /// Kafka's `index.interval.bytes`. Default 4 KiB. A smaller value makes index files larger. A
+    /// larger one makes each lookup on disk read more.
     pub index_every_bytes: u64,
     /// The maximum size of an entry's body. Default 16 MiB.
     pub entry_bytes_max: u32,
@@ -81,8 +83,9 @@ impl Config {
 pub struct Opened {
     /// The recovered log.
     pub log: Arc<Log>,
-    /// Bytes of a torn tail that were discarded; see [`Log::has_torn_marker`]. In a recycled file
-    /// this includes everything after the tail.
+    /// The bytes of an incomplete last write (a torn tail) that were discarded; see
+    /// [`Log::has_torn_marker`]. If the segment reuses an old file, this includes the old data
+    /// after that write.
     pub torn_bytes: u64,
     /// The indexes of corrupt checkpoints, which were removed. Their segments now have no
     /// checkpoint.

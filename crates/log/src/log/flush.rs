@@ -96,7 +96,7 @@ impl Log {
     }
 
     /// Handles a full disk by requeueing the callbacks ahead of any newer ones. If the log must not
-    /// wait for space, it is poisoned instead, which fails the callbacks.
+    /// wait for space, it fails permanently instead, and the callbacks get the error.
     fn put_back(&self, mut done: Vec<Done>, syncs: bool, err: io::Error) -> Result<(), DiskFull> {
         let mut state = self.state();
         state.syncs |= syncs;
@@ -112,9 +112,9 @@ impl Log {
 
     /// Sets whether writes wait for free space when the disk is full, which is the default.
     ///
-    /// If not, a full disk poisons the log like any other failure, and writes that are already
-    /// waiting are retried one last time. Use this when a caller is blocked on the callbacks of a
-    /// log that is closing or not yet in service.
+    /// If not, a full disk fails the log permanently like any other write error, and writes that
+    /// are already waiting are retried one last time. Use this when a caller is blocked on the
+    /// callbacks of a log that is closing or not yet in service.
     pub fn set_wait_on_full_disk(&self, wait: bool) {
         self.state().fails_when_full = !wait;
         if !wait {
@@ -144,8 +144,9 @@ impl Log {
         self.me.clone()
     }
 
-    /// Notifies listeners, raises the durable mark and updates the cache, if the written or synced
-    /// end has moved from `before`. This runs after the callbacks, so it adds no latency to them.
+    /// Notifies listeners, records how far the log is synced and updates the cache, if the written
+    /// or synced end has moved from `before`. This runs after the completion callbacks, so it adds
+    /// no latency to them.
     fn flushed(&self, before: (LogIndex, LogIndex)) {
         let (written_end, synced_end, listeners, last) = {
             let state = self.state();
@@ -177,7 +178,8 @@ impl Log {
                 continue;
             }
             match segment.write_index() {
-                // Unload the index: tailing readers use the cache, and others reload it.
+                // Drop the index from memory. Readers at the end of the log use the entry cache,
+                // and other readers reload the index file.
                 Ok(()) => segment.release(),
                 Err(Failure::Full(_)) => {
                     self.state().unindexed.push_front(segment);
@@ -220,7 +222,8 @@ impl Log {
         if syncs { Ok(self.sync_written()?) } else { Ok(()) }
     }
 
-    /// Creates the file of the next planned segment and makes it the active one.
+    /// Creates the file for the segment that the next unwritten entry starts, and makes that
+    /// segment the active one.
     fn roll(&self) -> Result<Arc<Segment>, Failure> {
         let log_tail =
             *self.state().planned.front().expect("an entry that begins a segment planned it");

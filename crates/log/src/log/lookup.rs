@@ -208,7 +208,8 @@ impl Log {
             if !budget.take(entry.envelope.table.body_bytes() as usize) && !entries.is_empty() {
                 return false;
             }
-            // Batches on disk have their base offsets, and the envelope's CRC covers those.
+            // The batches on disk already have their base offsets, which the CRC in the entry's
+            // header has verified.
             let body = body(segment, &entry);
             let original = entry.envelope.table.original;
             entries.push(Entry { header, batches: entry.batches, body, original });

@@ -148,7 +148,7 @@ impl Log {
         }
     }
 
-    /// The failure that poisoned the log, if one did.
+    /// The error that made the log fail permanently, if there was one.
     #[must_use]
     pub fn poisoned(&self) -> Option<Arc<io::Error>> {
         self.state().poison.clone()

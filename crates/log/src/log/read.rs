@@ -79,7 +79,8 @@ impl Log {
     ) -> Result<Read, Error> {
         let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
         let scanner = segment.seek(chunk, |points| points.by_offset(from))?;
-        // The first wanted entry starts a little after the index point, so read some extra.
+        // The index is sparse, so the scan starts a little before the first wanted entry. Read
+        // extra bytes to make up for that.
         let scanner = scanner.at_once(chunk + CHUNK_BYTES);
         let mut budget = ByteBudget(bytes_max);
         let mut last_bytes = 0;

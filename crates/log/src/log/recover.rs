@@ -97,7 +97,8 @@ impl Log {
 pub(super) enum Purpose {
     /// The replica rejoins its Raft group with the recovered entries.
     Open,
-    /// The replica refetches missing entries before it rejoins, so a torn tail needs no marker.
+    /// The replica is being repaired, and fetches the missing entries from the leader before it
+    /// rejoins. A discarded torn tail therefore need not be recorded in a marker file.
     Salvage,
 }
 
@@ -267,8 +268,8 @@ impl Recovery<'_> {
                         base = n;
                         continue;
                     }
-                    // Only the first checkpoint is essential. Replay recreates this one if it
-                    // passes it.
+                    // Only the first segment's checkpoint is essential, so delete this corrupt one.
+                    // The state machine writes it again if it reapplies the entries at that point.
                     Err(_) if n > 0 => {
                         self.env.disk.remove_file(&path).map_err(self.io("remove", &path))?;
                         self.damaged_starts.push(index);
@@ -304,8 +305,8 @@ impl Recovery<'_> {
         })
     }
 
-    /// Verifies the segments from `base` on and truncates a torn tail. Returns the resulting log
-    /// tail.
+    /// Verifies the segments from position `base` in `segments` on, and truncates an incomplete
+    /// last write. Returns the state at the end of the log.
     fn scan(
         &mut self,
         segments: &VecDeque<Arc<Segment>>,
@@ -318,7 +319,7 @@ impl Recovery<'_> {
             let Some(next) = next else { break };
             if log_tail != next.head.log_tail {
                 let reason = format!(
-                    "segment does not connect to the next one at index {}",
+                    "segment does not end where the next one begins, at index {}",
                     next.first_index()
                 );
                 let index = Some(log_tail.next_index());

@@ -1,8 +1,8 @@
 //! Segment recycling: keeps the files of deleted segments and reuses them for new segments.
 //!
-//! The broker advances a log's *round* periodically. A log keeps at most as many files as it
-//! created segments in recent rounds, so an idle log keeps none. Files expire after a few rounds,
-//! because deleted records must eventually leave the disk.
+//! The broker cleans each log periodically, and each cleaning starts a new *round*. A log keeps at
+//! most as many files as it created segments in recent rounds, so an idle log keeps none. Files
+//! expire after a few rounds, because deleted records must eventually leave the disk.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,8 +15,9 @@ use crate::error::Error;
 use crate::full_disk::Failure;
 use crate::segment::{Head, RECYCLED, Segment};
 
-/// The number of rounds after which a deleted segment's data is gone from disk. Fewer: only the
-/// busiest logs recycle segments. More: deleted records stay on disk longer.
+/// The number of periodic cleanings (rounds) for which a deleted segment's file may be kept for
+/// reuse. With fewer, only the busiest logs reuse files. With more, deleted records stay on disk
+/// longer.
 pub const RECYCLE_ROUNDS: usize = 6;
 
 /// The files that a log keeps for recycling.
@@ -25,12 +26,12 @@ pub(super) struct RecycledFiles {
     /// The maximum number of files to keep.
     max: usize,
     round: usize,
-    /// The number of segments created in each recent round, as a ring buffer.
+    /// The number of segments created in each of the last few cleaning intervals, as a ring buffer.
     begun: [usize; RECYCLE_ROUNDS],
     /// The files available for reuse, oldest first.
     kept: VecDeque<RecycledFile>,
-    /// If the active segment is a recycled file that may still hold old data: the round in which
-    /// that data was deleted.
+    /// If the active segment reuses a file that may still hold a deleted segment's data: the
+    /// cleaning round in which that segment was deleted.
     taken: Option<usize>,
 }
 
@@ -66,12 +67,13 @@ impl RecycledFiles {
 }
 
 impl Log {
-    /// Starts the next recycling round, in which up to `max` deleted segment files are kept. Before
-    /// the first call, none are kept. Returns whether [`Log::drop_recycled`] has work to do. Does
-    /// no I/O.
+    /// Starts the next cleaning round, during which up to `max` files of deleted segments are kept
+    /// for reuse. Before the first call, none are kept. Returns whether any kept data has expired,
+    /// so that [`Log::drop_recycled`] must be called. Does no I/O.
     pub fn age_recycled(&self, max: usize) -> bool {
         let mut state = self.state();
-        // A poisoned log must not touch its files. The next recovery removes them.
+        // A log that has failed or was closed must not touch its files. The next recovery removes
+        // the files that were kept for reuse.
         if state.poison.is_some() {
             return false;
         }
@@ -87,7 +89,7 @@ impl Log {
     /// of all deleted segments if recycling is off. Blocks.
     ///
     /// # Errors
-    /// An I/O error, which poisons the log.
+    /// An I/O error, which fails the log permanently.
     pub fn drop_recycled(&self) -> Result<(), Error> {
         let _maintenance = lock(&self.maintenance_lock);
         self.alive()?;

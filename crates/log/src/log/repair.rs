@@ -31,7 +31,7 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 /// The smallest unit in which disk reads fail.
 const SECTOR_BYTES: usize = 4096;
 
-/// The extension under which a copy of a corrupt segment is kept for diagnosis.
+/// The file name extension of the copy of a corrupt segment that is kept for diagnosis.
 pub(super) const CORRUPT_COPY: &str = "rotten";
 
 /// The repair of one closed segment, in progress.

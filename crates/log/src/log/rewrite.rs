@@ -1,8 +1,8 @@
 //! Rewrites a closed segment into a new file that then replaces it. Compaction and repair use this.
 //!
-//! The new file has a new generation, so the old file's index cannot be mistaken for its own. It
-//! must hold the same entries: its final chain checksum has to match the header of the next
-//! segment.
+//! The new file has a new generation (the random number that seeds its CRCs), so the old file's
+//! index cannot be mistaken for its own. It must hold the same entries: the running checksum over
+//! the log at its end has to match the one in the next segment's header.
 
 use std::io;
 use std::ops::Range;
@@ -20,8 +20,9 @@ use crate::error::Error;
 use crate::log_tail::{Inspected, LogTail, Placed};
 use crate::segment::{Head, Index, Segment};
 
-/// The extension of the temporary file, `<first index>.<generation>.rewritten`. The generation
-/// keeps concurrent rewrites of one segment apart. Only one of them can finish.
+/// The file name extension of the temporary file, `<first index>.<generation>.rewritten`. The
+/// generation is a random number, so concurrent rewrites of one segment use different files. Only
+/// one of them can finish.
 pub(super) const REWRITTEN: &str = "rewritten";
 
 /// The rewrite of one closed segment, in progress.
@@ -31,7 +32,7 @@ pub(super) struct Rewrite {
     /// The segment being replaced.
     old: Closed,
     head: Head,
-    /// The log tail after the entries written so far.
+    /// The state of the log after the entries written to the new file so far.
     log_tail: LogTail,
     file: Arc<dyn File>,
     position: u64,
@@ -66,7 +67,7 @@ impl Log {
 #[derive(Clone, Debug)]
 pub(super) struct Closed {
     pub(super) segment: Arc<Segment>,
-    /// The log tail after the segment's last entry.
+    /// The state of the log after the segment's last entry.
     pub(super) end: LogTail,
     /// The segment's truncation count at the time of the lookup.
     truncations: usize,
@@ -198,8 +199,8 @@ impl Rewrite {
             }
             let at = state.segment_of(old.first_index()).expect("the log holds the segment");
             state.segments[at] = Arc::clone(&new);
-            // Do this under the lock, so a reader that no longer finds the segment also sees it as
-            // dead.
+            // Mark the old segment as deleted under the lock. A reader that no longer finds it in
+            // the log then gets `Error::Gone` and retries.
             old.kill();
             // Evict the cached entries, which still hold the uncompacted records.
             state.evict(self.old.end.next_index())

@@ -67,8 +67,9 @@ impl Log {
     /// Requests a roll if the active segment has records and all of them are older than `age` at
     /// `now`. Does no I/O.
     ///
-    /// Returns whether the roll had already been requested. By then every replica has requested it
-    /// too, and the leader only needs to append an entry.
+    /// Returns whether an earlier call had already requested the roll. By then the other replicas
+    /// have had time to request it too, so the leader can append the entry that makes all of them
+    /// roll.
     pub fn roll_expired(&self, age: Duration, now: Timestamp) -> bool {
         let mut state = self.state();
         let holds_records = state.last().base_offset() < state.written.next_offset;

@@ -29,27 +29,30 @@ use crate::full_disk::Failure;
 use crate::log_tail::LogTail;
 use crate::segment::{Head, Segment};
 
-/// The marker file of a log that may have lost entries and must catch up.
+/// The name of the marker file that says that a log may have lost entries, and must catch up before
+/// it is opened.
 pub(super) const UNFINISHED: &str = "unfinished";
 
-/// The marker's contents if the log is not corrupt, and may only have lost its unsynced end.
+/// The contents of the `unfinished` marker file if the log is not corrupt, and may only have lost
+/// its last, unsynced entries.
 const BEHIND: &[u8] = b"behind";
 
-/// The extension of intact segments after the corruption. They are kept until the salvage finishes.
+/// The file name extension given to the intact segments that follow a corrupt one. They are kept
+/// until the log has caught up with the leader again.
 const ASIDE: &str = "aside";
 
-/// The part of a log that could be salvaged.
+/// The part of a corrupt log that is still usable.
 #[derive(Debug)]
 pub enum Salvaged {
     /// The log up to the first corrupt entry.
     Prefix(Arc<Log>),
-    /// Nothing could be salvaged. Continue with [`Log::begin_again`].
+    /// No entry is usable. Start an empty log with [`Log::begin_again`].
     Nothing,
 }
 
 impl Log {
-    /// Marks a log as corrupt, so that it cannot be opened until it is salvaged and has caught up.
-    /// Blocks.
+    /// Marks a log as corrupt, so that it cannot be opened until [`Log::salvage`] has cut it back
+    /// to its intact entries and it has caught up with the leader. Blocks.
     ///
     /// # Errors
     /// The marker cannot be written.
@@ -67,15 +70,16 @@ impl Log {
         let dir = directory(&env.data, group);
         let path = dir.join(UNFINISHED);
         let mark = || {
-            // `Log::open` reports a missing directory. Keep an existing marker: it may mean
-            // corruption.
+            // Do nothing if the directory is missing: `Log::open` reports that. Don't overwrite an
+            // existing marker file, which may say that the log is corrupt.
             let is_there = env.disk.exists(&dir)? && !env.disk.exists(&path)?;
             if is_there { disk::replace(&*env.disk, &path, BEHIND) } else { Ok(()) }
         };
         mark().map_err(OpenError::io("write the catch-up marker in", dir))
     }
 
-    /// Whether the log is marked as behind, as opposed to corrupt or unmarked. Blocks.
+    /// Whether [`Log::mark_behind`] has marked the log as possibly lacking its last entries.
+    /// Returns `false` for a log that is marked as corrupt or not marked at all. Blocks.
     ///
     /// # Errors
     /// The marker cannot be read.
@@ -115,13 +119,15 @@ impl Log {
             mark_damaged()?;
             let truncated = truncate_at(env, &dir, &path, position);
             if !truncated.map_err(OpenError::io("set aside", path))? {
-                // The log is intact but ends below its durable mark. The leader supplies the rest.
+                // The remaining entries are intact, but the log ends before the index that was
+                // recorded as synced. Ignore that index: the leader supplies the rest.
                 mark = LogIndex::ZERO;
             }
         }
     }
 
-    /// Sets aside all segments of a salvaged log, which leaves it without entries. Blocks.
+    /// Takes all segments out of a log that is being repaired, by renaming their files. This leaves
+    /// the log without entries. Blocks.
     ///
     /// # Errors
     /// A file cannot be renamed or removed.
@@ -132,8 +138,8 @@ impl Log {
         move_aside(env, &dir, LogIndex::ZERO, None).map(drop).map_err(io)
     }
 
-    /// Discards a salvaged log's entries and restarts it empty, at `checkpoint` or else
-    /// at index 0. Blocks.
+    /// Discards the entries of a log that is being repaired and restarts it empty, at `checkpoint`
+    /// or else at index 0. Blocks.
     ///
     /// # Errors
     /// The disk is full or has failed.
@@ -164,8 +170,8 @@ impl Log {
         Ok(Self::new(env.clone(), group, config.clone(), state))
     }
 
-    /// Removes the marker once the salvaged log has caught up with the leader, so that it can be
-    /// opened again. Blocks.
+    /// Ends a repair once the log has caught up with the leader: removes the marker file that kept
+    /// the log from being opened. Blocks.
     ///
     /// # Errors
     /// The disk is full or has failed.
@@ -188,7 +194,7 @@ impl Log {
             disk.remove_file(&self.dir.join(UNFINISHED))?;
             disk.sync_dir(&self.dir)
         };
-        finish().map_err(Error::io("finish salvaging", &self.dir))
+        finish().map_err(Error::io("finish repairing", &self.dir))
     }
 }
 
@@ -245,8 +251,9 @@ fn truncate_at(env: &Env, dir: &Path, path: &Path, position: u64) -> io::Result<
     Ok(truncated)
 }
 
-/// Sets aside the segments that start at or after `from`, and returns whether there were any. The
-/// `corrupt` one is kept for diagnosis, and the others only until the salvage finishes.
+/// Takes the segments that start at or after `from` out of the log by renaming their files, and
+/// returns whether there were any. The file of the `corrupt` segment is kept for diagnosis, and the
+/// others only until the repair finishes.
 fn move_aside(
     env: &Env,
     dir: &Path,

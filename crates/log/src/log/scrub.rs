@@ -42,7 +42,8 @@ pub enum Scrubbed {
     Clean(u64),
     /// Corruption was found. The scrub can continue.
     Damaged(Damage),
-    /// Corrupt padding was found and zeroed again. The text describes it in one line.
+    /// The padding between entries was corrupt, and has been overwritten with zeros. The string
+    /// describes the corruption in one line.
     Blanked(String),
     /// The scrub has finished.
     Over,
@@ -64,7 +65,8 @@ struct Scan {
     segment: Arc<Segment>,
     scanner: Scanner,
     log_tail: LogTail,
-    /// The log tail that the segment must end with, if it is closed.
+    /// For a closed segment, the state that the log must have after its last entry, according to
+    /// the next segment's header.
     end: Option<LogTail>,
     /// The byte ranges of padding that is not zero.
     bad_padding: Vec<Range<u64>>,
@@ -189,7 +191,7 @@ impl Scan {
         while read < bytes {
             let Some(entry) = self.segment.next(&mut self.scanner)? else {
                 if self.end.is_some_and(|end| end != self.log_tail) {
-                    let reason = "segment does not connect to the next one".to_owned();
+                    let reason = "segment does not end where the next one begins".to_owned();
                     return Err(self.segment.corrupt(self.segment.end(), reason));
                 }
                 return Ok((read, true));
@@ -206,7 +208,8 @@ impl Scan {
 }
 
 impl Log {
-    /// The first segment that starts at or after `from`, with its final log tail if it is closed.
+    /// The first segment that starts at or after `from`. If it is closed, also returns the state of
+    /// the log at its end.
     fn segment_at_or_after(&self, from: LogIndex) -> Option<(Arc<Segment>, Option<LogTail>)> {
         let state = self.state();
         let at = state.segments.partition_point(|segment| segment.first_index() < from);

@@ -78,9 +78,11 @@ pub(super) struct State {
     pub(super) syncs: bool,
     /// The segments, oldest first. There is always at least one.
     pub(super) segments: VecDeque<Arc<Segment>>,
-    /// The log tail before each segment whose file does not exist yet.
+    /// For each segment that an unwritten entry starts and whose file does not exist yet: the state
+    /// of the log just before that segment.
     pub(super) planned: VecDeque<LogTail>,
-    /// The size that the newest segment, planned or not, will have once all entries are written.
+    /// The size that the newest segment will have once all entries are written. Its file may not
+    /// exist yet.
     pub(super) fill: u64,
     pub(super) cached: VecDeque<CachedEntry>,
     pub(super) done: Vec<Done>,
@@ -89,7 +91,7 @@ pub(super) struct State {
     /// Checkpoints that still have to be written.
     pub(super) checkpoints: BTreeMap<LogIndex, Checkpoint>,
     pub(super) poison: Option<Arc<io::Error>>,
-    /// Whether a full disk poisons the log instead of making it wait.
+    /// Whether a full disk fails the log permanently, instead of making writes wait for space.
     pub(super) fails_when_full: bool,
     /// Whether pending writes are waiting for free disk space.
     pub(super) waits_for_space: bool,
@@ -145,7 +147,8 @@ impl State {
 
     /// Takes the next closed segment whose index file has to be written.
     pub(super) fn next_unindexed(&mut self) -> Option<Arc<Segment>> {
-        // A poisoned log must not write: another `Log` may own the directory by now.
+        // A log that has failed or was closed must not write: another `Log` may own the directory
+        // by now.
         if self.poison.is_some() { None } else { self.unindexed.pop_front() }
     }
 
@@ -173,7 +176,8 @@ impl State {
         }
     }
 
-    /// The position in `segments` of the segment that holds `index`, ignoring planned segments.
+    /// The position in `segments` of the segment that holds `index`. Segments whose files don't
+    /// exist yet are ignored.
     pub(super) fn segment_of(&self, index: LogIndex) -> Option<usize> {
         self.segments.partition_point(|s| s.first_index() <= index).checked_sub(1)
     }

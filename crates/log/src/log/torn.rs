@@ -29,8 +29,9 @@ impl Log {
         env.disk.exists(&directory(&env.data, group).join(TORN))
     }
 
-    /// Removes the marker. Blocks. The removal is not synced: a marker that returns after a power
-    /// loss only makes the replica compare its log once more.
+    /// Removes the marker file that records a discarded torn tail. Blocks. The removal is not
+    /// synced: a marker that returns after a power loss only makes the replica compare its log once
+    /// more.
     ///
     /// # Errors
     /// The disk failed.
@@ -50,7 +51,8 @@ pub(super) fn write_marker(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     if !disk.exists(&path)? {
         match disk.open(&path, Open::Create).map_err(Failure::of_write) {
             Ok(file) => file.sync_all()?,
-            // A full disk must not stop recovery. `Opened::torn_bytes` still protects this run.
+            // A full disk must not stop recovery. Until the process exits, the caller still knows
+            // of the torn tail from `Opened::torn_bytes`.
             Err(Failure::Full(_)) => return Ok(()),
             Err(Failure::Final(err)) => return Err(err),
         }

@@ -29,9 +29,9 @@ struct Truncation {
 impl Log {
     /// Durably removes all entries after `last`, or all entries if it is `None`. Blocks.
     ///
-    /// Pending entries are flushed first, so that their callbacks are called. The durable mark is
-    /// lowered before the files are truncated, so that a crash in between cannot make the log look
-    /// corrupt.
+    /// Pending entries are flushed first, so that their callbacks are called. The index that
+    /// `votes.log` records as synced is lowered before the files are truncated, so that a crash in
+    /// between cannot make the log look corrupt.
     ///
     /// # Errors
     /// [`Error::Full`] if pending entries cannot be written, [`Error::Refused`] if `last` was
@@ -160,8 +160,8 @@ impl Log {
             let one_more =
                 usize::from(canary!(PurgePassesStart) && first + 1 < state.segments.len());
             let purged: Vec<_> = state.segments.drain(..first + one_more).collect();
-            // Do this under the lock, so a reader that no longer finds a segment also sees it as
-            // dead.
+            // Mark the segments as deleted under the lock. A reader that no longer finds one in the
+            // log then gets `Error::Gone` and retries.
             purged.iter().for_each(|segment| segment.kill());
             let end = state.first_index();
             (state.evict(end), purged)
@@ -232,8 +232,8 @@ impl Log {
     }
 
     fn reset_disk(&self, checkpoint: &Checkpoint) -> Result<Segment, Failure> {
-        // The new log is empty. A durable mark beyond its end would make recovery report
-        // corruption.
+        // The new log is empty. If `votes.log` recorded entries beyond its end as synced, recovery
+        // would report corruption.
         self.env.votes.try_lower_mark(self.group, checkpoint.index)?;
         let generation = (self.env.generations)();
         let head = Head { group: self.group, generation, log_tail: checkpoint.frontier };

@@ -6,7 +6,7 @@ use tidelog_types::{LogIndex, Offset, Timestamp};
 use crate::entry::Header;
 use crate::wire::Reader;
 
-/// The distance in bytes between the points of a rebuilt index.
+/// When an index is rebuilt from its segment, it points to one entry per this many bytes.
 pub(crate) const REBUILD_EVERY_BYTES: u64 = 4096;
 
 /// An index point: the location of one entry in the segment.
@@ -87,7 +87,8 @@ impl Index {
 
     /// The point from which to scan for the first batch that has a record at or after `timestamp`.
     pub(crate) fn by_timestamp(&self, timestamp: Timestamp) -> Option<Point> {
-        // Points built from unset headers say nothing about the records: search from the start.
+        // If the newest timestamp is -1, the index was built from batch headers whose max timestamp
+        // was not set. It says nothing about the records, so search from the start.
         if self.newest == Some(super::timestamps::UNSET) {
             return None;
         }

@@ -32,7 +32,8 @@ use crate::full_disk::Failure;
 /// The default read size when scanning a segment.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
-/// A segment file with a valid header. The header is durable once the log has been installed.
+/// A segment file with a valid header. The header is durable, except in a new log that has not been
+/// renamed into place yet.
 ///
 /// A closed segment's file and index are loaded on demand and released again, so that a long log
 /// does not use more file descriptors or memory.

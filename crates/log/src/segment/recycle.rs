@@ -2,9 +2,9 @@
 //!
 //! Overwriting a file is cheaper than growing one: no blocks are allocated, and fdatasync writes no
 //! metadata. The old contents are not erased first, which would double the I/O. They cannot be
-//! mistaken for entries, because their tags and checksums belong to another generation. To keep
-//! them from looking like corruption, every write ends with a marker that the next write
-//! overwrites:
+//! mistaken for entries, because their checksums were seeded with the old segment's random number
+//! (its generation). To keep them from looking like corruption, every write ends with a marker that
+//! the next write overwrites:
 //!
 //! ```text
 //! | header | entries | end marker: inverted generation, 8 bytes | zeros to block end | old data |
@@ -20,7 +20,7 @@ use super::{Head, Segment};
 use crate::disk::{self, Disk, File, Open};
 use crate::full_disk::Failure;
 
-/// The extension of a file that is kept for recycling.
+/// The file name extension of a deleted segment's file that is kept for reuse.
 pub(crate) const RECYCLED: &str = "spare";
 
 impl Segment {

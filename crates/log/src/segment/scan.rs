@@ -18,7 +18,7 @@ use crate::log_tail::LogTail;
 /// An entry read from a segment, with all its CRCs verified.
 #[derive(Clone, Debug)]
 pub(crate) struct Scanned {
-    /// The byte position of the entry's envelope.
+    /// The byte position at which the entry starts in its segment file.
     pub(crate) position: u64,
     /// The byte position of the next entry.
     pub(crate) end: u64,
@@ -35,7 +35,8 @@ pub(crate) struct Scanned {
 }
 
 impl Scanned {
-    /// Whether this entry directly follows the given log tail, by index, offset and chain checksum.
+    /// Whether this entry directly follows a log that ends at `log_tail`: its index, base offset
+    /// and running checksum must all continue from there.
     pub(crate) fn follows(&self, log_tail: &LogTail) -> bool {
         let header = &self.envelope.header;
         header.position.index == log_tail.next_index()
@@ -238,8 +239,8 @@ fn read(file: &dyn File, position: u64, bytes: usize) -> io::Result<Bytes> {
 const SEARCH_BYTES: usize = 1024 * 1024;
 
 /// Searches after an invalid entry for proof that `index` was synced: a later entry whose
-/// `synced_end` is above `index`. Returns that entry's index. Stale data from a recycled file
-/// cannot match, because CRCs are seeded with the generation.
+/// `synced_end` is above `index`. Returns that entry's index. Old data in a reused file cannot
+/// match, because its CRCs were seeded with a different random number (`generation`).
 pub(crate) fn find_sync_proof(
     file: &dyn File,
     generation: u64,

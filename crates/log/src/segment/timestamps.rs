@@ -33,8 +33,8 @@ pub(crate) fn newest_in_batch(info: &Info, batch: &Bytes) -> Timestamp {
 impl Segment {
     /// The newest record timestamp of the segment. May block.
     ///
-    /// An index file that says -1 may have been built from unset headers, so the segment is then
-    /// scanned, once per process.
+    /// If the index file gives -1, it may have been built from batch headers whose max timestamp
+    /// was not set. The segment is then scanned instead, once per process.
     pub(crate) fn newest(&self) -> Result<Option<Timestamp>, Error> {
         let indexed = self.indexed_newest()?;
         if indexed != Some(UNSET) || lock(&self.writer).is_some() {

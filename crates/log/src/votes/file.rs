@@ -96,7 +96,8 @@ pub(super) struct VotesFile {
     generation: u64,
     /// The sequence number of the next record. All earlier records are synced.
     next: u64,
-    /// Whether the last votes still lack a later record that proves they were synced.
+    /// Whether the last votes in the file are not yet followed by a record that shows that they
+    /// were synced. Without one, recovery would mistake their corruption for an interrupted write.
     unsealed: bool,
 }
 
@@ -170,9 +171,9 @@ impl VotesFile {
 
     /// Appends and syncs `records`, and returns the bytes written.
     ///
-    /// With `seal` and no records, it appends an empty record if the last votes are not yet proven
-    /// to be synced. `urgent` means that the records hold new votes or other changes that must not
-    /// be lost.
+    /// If `seal` is set and there are no records, it appends an empty record, unless the last votes
+    /// are already followed by one that shows that they were synced. `urgent` means that the
+    /// records hold new votes or other changes that must not be lost.
     pub(super) fn append(
         &mut self,
         records: &[(RaftGroupId, VoteRecord)],
@@ -201,7 +202,8 @@ impl VotesFile {
         }
         self.file.sync_data()?;
         self.next += (bytes.len() / Record::BYTES) as u64;
-        // Non-urgent records only repeat votes that are already in the file, so they need no seal.
+        // Only new votes and other urgent changes need a later record to show that they were
+        // synced. Other records repeat votes that are already in the file.
         self.unsealed = urgent;
         Ok(bytes.len() as u64)
     }

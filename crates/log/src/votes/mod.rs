@@ -1,4 +1,6 @@
-//! The votes, commit hints and durable marks of all Raft groups on a broker, in one file.
+//! One file with the persistent state of all Raft groups on a broker, other than their logs: each
+//! one's vote, its last known commit position, and the index up to which its log is synced (the
+//! durable mark).
 //!
 //! Changes are made in memory, and a flush job appends the changed records with one fsync (group
 //! commit). The file is compacted when it has grown large. Each record says how many earlier
@@ -44,9 +46,10 @@ pub struct VotesLog {
     stats: Arc<Stats>,
     space_waiters: SpaceWaiters,
     state: Mutex<State>,
-    /// Logs whose deferred sync runs at the next tick.
+    /// The logs that ack before fsync and will be synced at the next [`VotesLog::tick`].
     unsynced: Arc<Unsynced>,
-    /// Logs that have too many unsynced bytes to wait for the tick.
+    /// The logs that ack before fsync and have too many unsynced bytes to wait for the next
+    /// [`VotesLog::tick`].
     overdue: Arc<Unsynced>,
     /// The file. Its mutex is the flush lock.
     file: Mutex<VotesFile>,
@@ -62,7 +65,8 @@ struct State {
     done: Vec<Done>,
     /// Whether a dirty record has a change that must not be lost, such as a vote.
     urgent: bool,
-    /// Whether the next flush should seal the file.
+    /// Whether the next flush should make sure that a record follows the last votes, to show
+    /// recovery that they were synced.
     seal: bool,
     /// Whether the file is corrupt and must be rewritten.
     corrupt: bool,
@@ -82,8 +86,8 @@ impl VotesLog {
     ///
     /// # Errors
     /// [`OpenError::Corrupt`] if a synced record is corrupt. A vote may then be lost, so the broker
-    /// must rejoin as a new incarnation. [`OpenError::Foreign`] if the file belongs to another
-    /// node.
+    /// must rejoin with an empty disk, as a new Raft node. [`OpenError::Foreign`] if the file
+    /// belongs to another node.
     pub fn open(
         disk: Arc<dyn Disk>,
         path: PathBuf,
@@ -152,7 +156,8 @@ impl VotesLog {
     }
 
     /// Saves a vote, and calls `done` after the fsync. `done` gets an error if the Raft group is
-    /// unknown, the vote would go backwards (`InvalidInput`), or the file is poisoned.
+    /// unknown, the vote would go backwards (`InvalidInput`), or an earlier write to the file
+    /// failed.
     pub fn save_vote(&self, group: RaftGroupId, vote: Vote, done: Done) {
         self.change(done, |state| {
             let saved = state.groups.get(&group).and_then(|record| record.vote);
@@ -166,14 +171,14 @@ impl VotesLog {
         });
     }
 
-    /// Durably records that a Raft group uses deferred sync. Its log may defer syncs once `done` is
-    /// called.
+    /// Durably records that a Raft group's log may ack entries before it syncs them. The log may
+    /// start doing so once `done` is called.
     pub(crate) fn enable_deferred_sync(&self, group: RaftGroupId, done: Done) {
         self.change(done, |state| state.update(group, |record| record.runs_ahead = true));
     }
 
-    /// Updates the commit hint in memory. It is written with the next flush or [`VotesLog::tick`].
-    /// Losing it only delays recovery.
+    /// Updates a Raft group's last known commit position in memory. It is written with the next
+    /// flush or [`VotesLog::tick`]. Losing it only delays recovery.
     pub fn note_commit(&self, group: RaftGroupId, commit: LogPosition) {
         self.state().note(group, |record| {
             let newer = record.commit.is_none_or(|old| old < commit);
@@ -184,7 +189,8 @@ impl VotesLog {
         });
     }
 
-    /// Raises a durable mark in memory. It is written with the next flush or [`VotesLog::tick`].
+    /// Records in memory that a Raft group's log is synced up to `mark`, unless a higher index is
+    /// already recorded. The change is written with the next flush or [`VotesLog::tick`].
     ///
     /// All of the log's entries below `mark` must be synced.
     pub fn raise_mark(&self, group: RaftGroupId, mark: LogIndex) {
@@ -195,7 +201,8 @@ impl VotesLog {
         });
     }
 
-    /// Lowers a durable mark and syncs the change. Blocks, flushing on the caller's thread.
+    /// Lowers to `mark` the index up to which a Raft group's log is recorded as synced, and syncs
+    /// that change. Blocks, flushing on the caller's thread.
     pub fn lower_mark(&self, group: RaftGroupId, mark: LogIndex) -> io::Result<()> {
         Ok(self.try_lower_mark(group, mark)?)
     }
@@ -217,9 +224,10 @@ impl VotesLog {
         if lowered { self.flush_now(group) } else { self.retry_pending(group) }
     }
 
-    /// Writes the pending commit hints and durable marks, and starts the logs' deferred syncs. It
-    /// also seals the file, so that corruption of the last votes cannot be mistaken for a torn
-    /// write. Call it about once a second, and before a planned shutdown.
+    /// Writes the changed commit positions and synced indexes, and starts syncing the logs that ack
+    /// before fsync. It also makes sure that a record follows the last votes, so that their
+    /// corruption cannot be mistaken for an interrupted write. Call it about once a second, and
+    /// before a planned shutdown.
     pub fn tick(&self) {
         self.state().seal = true;
         self.submit();
@@ -277,14 +285,14 @@ impl VotesLog {
         &self.stats
     }
 
-    /// The failure that poisoned the votes, if one did.
+    /// The error that made all further writes to the votes file fail, if there was one.
     #[must_use]
     pub fn poisoned(&self) -> Option<Arc<io::Error>> {
         self.state().poison.clone()
     }
 
-    /// Like [`VotesLog::create`] for several Raft groups with their durable marks, but flushes on
-    /// the caller's thread.
+    /// Like [`VotesLog::create`] for several Raft groups, each with the index up to which its log
+    /// is synced, but flushes on the caller's thread.
     pub(crate) fn create_now(&self, groups: &[(RaftGroupId, LogIndex)]) -> Result<(), Failure> {
         let mut state = self.state();
         groups.iter().for_each(|(group, mark)| state.create(*group, *mark));

@@ -41,11 +41,12 @@ pub struct VoteRecord {
     pub mark: LogIndex,
     /// Whether the replica was deleted from this node. Its vote is kept.
     pub deleted: bool,
-    /// The catch-up barrier: the last index that the replica held when it was removed. A recreated
-    /// log must reach this index before the node takes part in an election. It is below 2^48, and 0
-    /// means none.
+    /// The last index that the replica held when it was removed from this node. If its log is
+    /// recreated, it must reach this index before the node takes part in an election. The index is
+    /// below 2^48, and 0 means none.
     pub owed: LogIndex,
-    /// Whether the log uses deferred sync, and so may lack acknowledged entries after a power loss.
+    /// Whether the log acks entries before it syncs them, and so may lack acknowledged entries
+    /// after a power loss.
     pub runs_ahead: bool,
 }
 
@@ -74,7 +75,7 @@ pub(crate) struct Record {
     pub(crate) group: Option<(RaftGroupId, VoteRecord)>,
 }
 
-/// The largest catch-up barrier that fits into 48 bits.
+/// The largest [`VoteRecord::owed`] index that fits into its 48 bits on disk.
 const OWED_MAX: u64 = (1 << 48) - 1;
 
 const FLAG_VOTE: u16 = 1;
