@@ -21,7 +21,8 @@ pub enum Canary {
     VoteOvertakesAppend,
     /// A restarted leader resumes leading in its old term.
     LeaderRestored,
-    /// An entry with an out-of-order ordinal takes effect instead of being void.
+    /// An entry of records takes effect even though the leader's previous proposal is missing from
+    /// the log.
     OrdinalNotChecked,
     /// Consumers can read records above the high watermark.
     ReadAboveCommit,

@@ -23,7 +23,7 @@ display_as_number!(Incarnation);
 pub struct NodeId {
     /// The broker.
     pub broker: BrokerId,
-    /// The broker's incarnation.
+    /// The broker's incarnation, which increases each time it rejoins with an empty disk.
     pub incarnation: Incarnation,
 }
 
@@ -103,7 +103,7 @@ impl FromStr for TopicId {
 
 /// The text is not a valid topic id or Raft group id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("malformed id")]
+#[error("malformed topic id or Raft group id")]
 pub struct InvalidId;
 
 /// The id of a Raft group: a topic partition, the metadata log, or a consumer group coordinator.

@@ -81,7 +81,8 @@ impl Builder {
     /// without a timestamp delta that overflows an `i64`.
     #[must_use]
     pub fn may_hold(&self, record: &NewRecord<'_>) -> bool {
-        // Compare the extremes, not the base: any record can become the base when a batch is split.
+        // Check the distance between the oldest and the newest timestamp, not the distance to the
+        // base timestamp: if the batch is split later, any record can become the base.
         let min = self.min_timestamp.min(record.timestamp);
         let max = self.max_timestamp.max(record.timestamp);
         self.has_capacity(record) && max.0.checked_sub(min.0).is_some()

@@ -143,7 +143,8 @@ impl Span {
 /// as 2 bytes, and a thousandth of that when compressed, but takes 64 bytes in a consumer's memory.
 pub const HEADERS_MAX: usize = 1 << 20;
 
-/// Parses the uncompressed records of one batch (the block) in order. Each step is given the block.
+/// Parses the records of one batch in order. It holds only its position: the caller passes the
+/// batch's uncompressed records (the block) to each step.
 #[derive(Clone, Debug)]
 pub(super) struct Walk {
     base_offset: Offset,

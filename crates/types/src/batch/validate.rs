@@ -95,8 +95,9 @@ pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
 
 /// Returns the largest record timestamp.
 ///
-/// The header check established one record per offset. The walk demands exactly that many records,
-/// with ascending offset deltas up to the last one, so the deltas are 0, 1, 2 and so on.
+/// This also validates the offsets. The header check has established that the batch has one record
+/// per offset. Parsing requires exactly that many records, with ascending offset deltas up to the
+/// last one, so the deltas are 0, 1, 2 and so on.
 fn validate_records(
     batch: &BatchView<'_>,
     records: &[u8],

@@ -1,4 +1,4 @@
-//! Gzip (RFC 1952). The records may be spread over several members.
+//! Gzip (RFC 1952). The records may be spread over several concatenated gzip streams ("members").
 
 use std::io::{self, Write};
 

@@ -14,7 +14,8 @@ use super::output::Output;
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 
-/// Written as snappy-java writes them, and ignored when read: clients disagree on the byte order.
+/// The two version fields of the xerial header, as snappy-java writes them. They are ignored when
+/// read, because clients disagree on their byte order.
 const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 
 /// The default block size of snappy-java, before compression.
@@ -35,7 +36,7 @@ pub(super) fn decompress(block: &[u8], output: &mut Output) -> io::Result<()> {
     if !block.starts_with(MAGIC) {
         return decompress_raw(block, output);
     }
-    let truncated = || io::Error::other("the xerial stream is truncated");
+    let truncated = || io::Error::other("the snappy-java (xerial) stream is truncated");
     let mut rest = block;
     while !rest.is_empty() {
         if let Some(header) = rest.strip_prefix(MAGIC) {
