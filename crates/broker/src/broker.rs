@@ -28,8 +28,8 @@ const LINGER: Duration = Duration::from_millis(250);
 /// How long the Raft node may take to shut down in the background after its broker is dropped.
 const DROP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One part in this many of the shutdown timeout is reserved for streams to end after the
-/// leadership transfers.
+/// The shutdown timeout divided by this number is the time that client streams get to end, after
+/// the broker has transferred its leaderships.
 const STREAMS_SHARE: u32 = 4;
 
 /// The bound and advertised addresses of a listener.
@@ -180,7 +180,7 @@ impl Broker {
         // An error means that the task is gone. Its join handle tells why.
         let _ = self.ended.clone().wait_for(|ended| *ended).await;
         match self.take_main_task() {
-            // An earlier call already returned the reason.
+            // An earlier call of `wait` already returned the reason why the broker stopped.
             None => Ok(()),
             Some(main_task) => match main_task.await {
                 Ok(end) => end,

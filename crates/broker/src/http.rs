@@ -66,8 +66,8 @@ struct Connection {
     core: Option<Arc<Core>>,
     /// Limits how many metrics pages are in memory at once.
     pages: Arc<Semaphore>,
-    /// This connection's permit. It is held until the connection closes, because only then is the
-    /// page certain to be freed.
+    /// This connection's permit from `pages`. It is held until the connection closes, because only
+    /// then is the metrics page certain to be freed.
     page: OnceLock<OwnedSemaphorePermit>,
 }
 

@@ -39,17 +39,18 @@ pub struct Core {
     pub(crate) sessions: Sessions,
     /// The measured lag of consumer groups.
     pub(crate) lags: Lags,
-    /// The budget for batches that are waiting for an ack.
+    /// The memory budget for produced batches that are waiting for an ack.
     pub(crate) in_flight: Arc<Budget>,
-    /// The budget for batches that were read for consumers.
+    /// The memory budget for batches that were read for consumers but not sent yet.
     pub(crate) fetched: Arc<Budget>,
-    /// The budget for records that subscriptions have read but HTTP/2 has not sent yet.
+    /// The memory budget for records that subscriptions have read but HTTP/2 has not sent yet.
     pub(crate) subscribed: Arc<Budget>,
-    /// The budget for partially received requests and large unsent responses.
+    /// The memory budget for partially received requests and large unsent responses.
     received: Arc<Budget>,
-    /// Slots for decompressing large batches and batches for `FetchRecords`.
+    /// Limits concurrent decompressions of large produced batches and of batches read by
+    /// `FetchRecords`.
     pub(crate) decompression_slots: Arc<Semaphore>,
-    /// Slots for validating small compressed batches.
+    /// Limits concurrent validations of small compressed batches.
     pub(crate) validation_slots: Arc<Semaphore>,
     pub(crate) phase: watch::Sender<Phase>,
     /// The identity in the data directory at startup, if it already belonged to a cluster.
@@ -57,7 +58,7 @@ pub struct Core {
     /// True from the start of a graceful stop, while the broker still serves and transfers
     /// leadership.
     stop_requested: AtomicBool,
-    /// True once streams should end.
+    /// True once the broker is stopping and client streams should end.
     pub(crate) stopping: watch::Sender<bool>,
     /// True once connections that are still open should be closed.
     closing: watch::Sender<bool>,
@@ -149,7 +150,7 @@ impl Core {
         Error::new(ErrorCode::BrokerNotAvailable, message).with_retry_after(limits::RETRY_AFTER)
     }
 
-    /// Completes once streams should end.
+    /// Completes once the broker is stopping and client streams should end.
     pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         until_set(self.stopping.subscribe())
     }
@@ -159,7 +160,7 @@ impl Core {
         until_set(self.closing.subscribe())
     }
 
-    /// Whether streams should end.
+    /// Whether the broker is stopping and client streams should end.
     pub fn is_stopping(&self) -> bool {
         *self.stopping.borrow()
     }
@@ -237,6 +238,6 @@ impl Core {
 }
 
 async fn until_set(mut flag: watch::Receiver<bool>) {
-    // An error means that the broker was dropped, which counts as well.
+    // An error means that the broker was dropped. Treat that as if the flag were set.
     let _ = flag.wait_for(|is_set| *is_set).await;
 }

@@ -29,7 +29,8 @@ pub struct Environment {
     pub node: tidelog_raft::Environment,
     /// Creates the listeners.
     pub network: Arc<dyn Network>,
-    /// Opens the key-value store that holds the metadata view.
+    /// Opens the key-value store that holds the copy of the metadata that describe and list calls
+    /// read.
     pub maps: Arc<dyn OpenMap>,
     /// Changes the log filter at run time. `None` if it cannot be changed.
     pub log_filter: Option<Arc<dyn LogFilter>>,

@@ -6,8 +6,9 @@
 //! So buffered bytes are reserved from `limits.receive_bytes`, and a call fails if the budget is
 //! exhausted or its message takes too long.
 //!
-//! A response keeps its reservations until HTTP/2 has sent it. A large response without a
-//! reservation of its own uses the same budget while it waits for the client.
+//! A response holds memory too, until HTTP/2 has sent it. If the service that built a large
+//! response did not reserve memory for it, the response counts against `limits.receive_bytes` while
+//! it waits for the client to read it.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -218,7 +219,8 @@ struct ResponseBody<T> {
     body: Body,
     /// The unsent rest of a frame that is sent in chunks.
     rest: Bytes,
-    /// The reservation for `rest`, unless the service has made its own.
+    /// The memory reserved for `rest`. `None` for a streaming call, or if the gRPC service has
+    /// already reserved memory for the response.
     memory: Option<Reservation>,
     rejected: bool,
     _guards: T,
@@ -229,7 +231,8 @@ impl<T> ResponseBody<T> {
         Self { body, rest: Bytes::new(), memory, rejected: false, _guards: guards }
     }
 
-    /// Accepts a response frame if the budget covers everything after its first chunk.
+    /// Buffers a response frame for sending. Fails if the memory budget cannot cover the part of
+    /// the frame that must wait, which is everything after its first chunk.
     fn take(&mut self, frame: Bytes) -> Result<(), Status> {
         let rest = frame.len().saturating_sub(CHUNK_BYTES_MAX);
         if self.memory.as_mut().is_some_and(|memory| !memory.grow(rest)) {

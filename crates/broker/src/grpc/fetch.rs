@@ -97,7 +97,8 @@ impl Fetch {
         Ok(Self { reader, requests, wait, bytes_min, bytes_max, credit, memory: None })
     }
 
-    /// Returns the next response. It has no batches if there was nothing to send within the wait.
+    /// Returns the next response. It has no batches if nothing could be sent within the client's
+    /// `max_wait_ms`.
     async fn respond(&mut self) -> Result<FetchResponse, Error> {
         // HTTP/2 has sent the previous response, so release its memory.
         self.memory = None;

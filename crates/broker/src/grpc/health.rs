@@ -82,7 +82,7 @@ impl Watch {
             if is_stopping {
                 return Err(self.core.unavailable("stopping").into());
             }
-            // Both outcomes call for another check.
+            // Check the status again, whether the interval has passed or the broker has stopped.
             let _ = timeout(POLL_INTERVAL, self.core.stopped()).await;
         }
     }

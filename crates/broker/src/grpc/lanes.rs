@@ -11,19 +11,20 @@ use std::task::{Context, Poll, ready};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
 
-/// The topic and partition of a lane.
+/// The topic and partition that identify a lane, which is one partition's queue of pending
+/// responses.
 type LaneKey = (String, u32);
 
 /// The pending response to a batch.
 pub(super) type Outcome<T> = BoxFuture<'static, T>;
 
-/// The lanes of one produce stream. As a `Stream`, it yields finished responses, and `None`
-/// whenever no batch is pending.
+/// The pending responses of one produce stream, in one queue ("lane") per partition. As a `Stream`,
+/// it yields finished responses, and `None` whenever no batch is pending.
 #[derive(Default)]
 pub(super) struct Lanes<T: Send + 'static> {
-    /// The first pending response of each lane.
+    /// The oldest pending response of each partition. Only these are polled.
     fronts: FuturesUnordered<BoxFuture<'static, (LaneKey, T)>>,
-    /// The pending responses after the first one.
+    /// Each partition's other pending responses, which wait behind the one in `fronts`.
     lanes: HashMap<LaneKey, VecDeque<Outcome<T>>>,
     waiting: usize,
 }
@@ -50,7 +51,8 @@ impl<T: Send + 'static> Lanes<T> {
         self.fronts.push(Box::pin(async move { (key, outcome.await) }));
     }
 
-    /// Starts polling the lane's next response, or removes the lane if it is empty.
+    /// Starts polling the partition's next pending response, or removes the partition's queue if it
+    /// is empty.
     fn advance(&mut self, key: LaneKey) {
         self.waiting -= 1;
         let lane = self.lanes.get_mut(&key).expect("a lane lives as long as it has a front");

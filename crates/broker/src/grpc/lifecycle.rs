@@ -2,8 +2,9 @@
 //!
 //! - Calls that describe the cluster fail with `BROKER_NOT_AVAILABLE` while a restarted broker
 //!   loads its metadata. An empty description would claim that the cluster has not formed.
-//! - After that, a broker that is not ready answers them, because operators need an answer when the
-//!   cluster has no quorum. It marks the response, so that clients can prefer another broker's.
+//! - Once the metadata is loaded, the broker answers those calls even if it is not ready, because
+//!   operators need an answer when the cluster has no quorum. It adds a "not ready" header, so that
+//!   clients can prefer another broker's response.
 //! - Long polls and idle streams end as soon as the broker stops.
 
 use std::convert::{Infallible, identity};
@@ -50,11 +51,13 @@ where
             "DescribeCluster" | "DescribeTopics" | "ListTopics" | "ClusterHealth" | "CanStop" => {
                 Box::pin(describe(core, self.inner.call(request)))
             }
-            // These can wait long for their first response. Later, the streams end by themselves.
+            // These calls can wait a long time for their first response, so interrupt them when the
+            // broker stops. A stream that has already responded notices the stop by itself.
             "Fetch" | "FetchRecords" | "ScrubPartition" => {
                 Box::pin(interrupt_on_stop(core, self.inner.call(request), identity))
             }
-            // These can also wait long, and the member may already have joined its group.
+            // These calls can wait a long time too. The member may already have joined its group,
+            // so the error says that the call may have taken effect.
             "Heartbeat" | "Subscribe" => {
                 let in_doubt = |error: Error| error.with_maybe_written(true);
                 Box::pin(interrupt_on_stop(core, self.inner.call(request), in_doubt))

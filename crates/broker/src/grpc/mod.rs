@@ -88,7 +88,8 @@ pub(crate) fn serve_peers(
     )
 }
 
-/// The services that both listeners have, because brokers forward their calls.
+/// The services that the client listener and the internal listener both offer, because brokers
+/// forward client calls to each other.
 fn forwardable(services: &Services) -> Routes {
     let (producers, consumers) = (services.clone(), services.clone());
     let produce = PRODUCE.served_by(limits::MESSAGE_BYTES_MAX, move |requests: Incoming<_>| {

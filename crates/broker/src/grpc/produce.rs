@@ -63,7 +63,7 @@ impl ProduceStream {
         cx.waker().wake_by_ref();
     }
 
-    /// Appends a batch and queues its future response in its partition's lane.
+    /// Appends a batch, and queues its pending response behind the earlier ones of its partition.
     fn accept(&mut self, request: ProduceRequest) {
         let ProduceRequest { correlation_id, topic, topic_id, partition, batch, timeout_ms } =
             request;
@@ -73,7 +73,8 @@ impl ProduceStream {
             let result = Some(appended.map_or_else(ProduceResult::Error, ProduceResult::Appended));
             ProduceResponse { correlation_id, result }
         });
-        // Don't keep an oversized, and therefore invalid, topic name in memory as a lane key.
+        // The topic name becomes the key of a response queue. Don't keep an oversized, and
+        // therefore invalid, name in memory for that.
         let topic = if topic.len() <= TOPIC_NAME_BYTES_MAX { topic } else { String::new() };
         self.lanes.push(topic, partition, response.boxed());
     }

@@ -76,7 +76,8 @@ fn parse(filter: &str) -> Result<EnvFilter, String> {
              list such as info,tidelog_raft=trace"
         ));
     }
-    // Operators think of one broker, so `tidelog_broker=LEVEL` covers the core crate as well.
+    // To operators the broker is one component, so apply `tidelog_broker=LEVEL` to the
+    // `tidelog_core` crate as well.
     let levels = filter.split(',').filter_map(|part| part.strip_prefix("tidelog_broker="));
     let core: String = levels.map(|level| format!("tidelog_core={level},")).collect();
     EnvFilter::try_new(format!("{QUIET},{core}{filter}"))

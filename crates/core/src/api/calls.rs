@@ -125,7 +125,8 @@ calls! {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Class {
     Admin,
-    /// A scrub can take days, so scrubs do not count against the limit of admin calls.
+    /// Checksum verifications of a replica. One can take days, so they do not count against the
+    /// limit of admin calls.
     Scrub,
     Group,
     Subscription,

@@ -30,7 +30,8 @@ pub struct Start {
     pub position: Option<Spec>,
     /// The leader epoch of the record before the start offset, to detect log truncation (KIP-320).
     pub previous_epoch: Option<i32>,
-    /// The newest leader epoch that the consumer knows. A leader in an older one rejects the read.
+    /// The newest leader epoch that the consumer knows. A leader whose own epoch is older rejects
+    /// the read.
     pub leader_epoch: Option<i32>,
 }
 
@@ -294,7 +295,8 @@ impl Reader {
         changed.map_err(|_| self.cluster.not_leader(self.replica.group))
     }
 
-    /// Waits until there are records or `deadline` passes, and then for the throttle.
+    /// Waits until there are records or `deadline` passes. If disk reads are being throttled, also
+    /// waits until the next read is allowed.
     pub(super) async fn wait_for_records(&mut self, deadline: Instant) {
         let next = self.next;
         // A timeout is not an error: the read is just empty.

@@ -1,8 +1,8 @@
 //! Everything that a [`Session`] can do. `calls` lists the request-response calls, `produce` and
 //! `fetch` hold the streaming write and read paths, and this file has the checks that they share.
 //!
-//! A call is authorized on the broker where it enters, for everything that it names, and before it
-//! reveals whether any of that exists.
+//! The broker that first receives a call authorizes it for every topic and group that the call
+//! names, before it reveals whether any of them exists.
 
 pub mod admin;
 mod calls;
@@ -101,7 +101,8 @@ fn task_failed(err: std::io::Error) -> Error {
     Error::new(ErrorCode::UnknownServerError, err.to_string())
 }
 
-/// The error for a failed read of the metadata view, which indicates a disk failure or a bug.
+/// The error for a failed read of this broker's stored topic and broker descriptions (the metadata
+/// view), which indicates a disk failure or a bug.
 fn view_failed(err: std::io::Error) -> Error {
     Error::new(ErrorCode::StorageError, format!("cannot read the metadata view: {err}"))
 }

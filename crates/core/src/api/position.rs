@@ -42,7 +42,8 @@ pub(super) async fn fresh_view(
     let fresh = async {
         let confirmed = partition.linearize().await;
         confirmed.map_err(|err| propose_error(session, cluster, group, &err))?;
-        // Records become visible before openraft learns that their entry was applied.
+        // Read the watermarks from the partition, not from openraft: consumers can see records
+        // before openraft learns that their log entry was applied.
         Ok(partition.watermarks())
     };
     let timed_out = |_| cluster.not_leader(group);

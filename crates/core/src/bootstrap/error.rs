@@ -66,7 +66,8 @@ pub enum RunError {
     /// The Raft node failed to start.
     #[error("{0}")]
     Node(String),
-    /// The vote log is corrupt, so the broker could vote twice in a term if it continued.
+    /// The file that records this broker's Raft votes is corrupt, so the broker could vote twice in
+    /// a term if it continued.
     #[error("{0}; move the data directory aside and rejoin the broker as a new incarnation")]
     Votes(String),
     /// The cluster rejected this broker.

@@ -44,7 +44,8 @@ const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often a waiting broker logs what it is waiting for.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The incarnation that initial brokers begin with.
+/// The incarnation that initial brokers begin with. A broker's incarnation increases each time it
+/// rejoins with an empty data directory.
 const FIRST: Incarnation = Incarnation(1);
 
 /// Why a broker cannot form or join a cluster.
@@ -78,13 +79,13 @@ pub(super) enum Decision {
     Form,
     /// Join the cluster with this id.
     Join(String),
-    /// A seed has admitted this broker with this identity.
+    /// One of the brokers in `seeds` has admitted this broker to its cluster with this identity.
     Admitted(Identity),
     /// Stop, for this reason.
     Refuse(String),
 }
 
-/// The nodes of the initial brokers.
+/// The Raft node ids of the brokers in `initial_brokers`.
 pub(crate) fn initial_nodes(config: &Config) -> BTreeSet<NodeId> {
     let node = |one: &InitialBroker| NodeId { broker: one.id, incarnation: FIRST };
     config.initial_brokers.iter().map(node).collect()
@@ -172,7 +173,8 @@ pub(crate) async fn write(
     written.map_err(|source| IdentityError::Io { doing: "write the identity in", path, source })?
 }
 
-/// Returns the token that makes this broker's join request idempotent.
+/// Returns the random token that identifies this broker's join request, so that the cluster
+/// recognizes a retry and assigns the same id.
 async fn token(env: &Environment, config: &Config) -> Result<u128, IdentityError> {
     let fresh = env.random_uuid().as_u128();
     if config.broker_id.is_some() {

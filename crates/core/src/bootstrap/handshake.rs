@@ -2,8 +2,9 @@
 //!
 //! A restarted broker does not report its cluster id until it has caught up with the metadata.
 //! Before that its list of registered brokers may be incomplete, and a broker with a wiped disk
-//! would conclude that it may join. It does report its incarnation from the start, so that peers
-//! wait for it.
+//! would conclude that it may join. It does report its incarnation (which counts the data
+//! directories that its broker id has had) from the start. That shows peers that it has data, so
+//! they wait for it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
@@ -30,9 +31,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a caught-up broker checks that its metadata replica still has a leader.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How many consecutive checks rely on the local replica before the broker asks a quorum. Asking
-/// wakes the metadata Raft group on all brokers, but it detects a leader that is isolated together
-/// with this broker.
+/// How many consecutive checks only ask the local metadata replica whether it has a leader, before
+/// the broker confirms with a quorum. Confirming wakes the idle metadata Raft group on all brokers,
+/// but it detects a leader that is isolated together with this broker.
 const LOCAL_CHECKS_MAX: u32 = 30;
 
 /// The delay between attempts to catch up.
@@ -136,8 +137,8 @@ impl Handshake {
             known_brokers: machine.as_ref().map(|it| registered(it)).unwrap_or_default(),
             removed: false,
             levels: self.levels,
-            // Report the level only after catching up. A stale level would turn away brokers that
-            // no longer support it.
+            // Report the cluster's feature level only after catching up. An outdated, lower level
+            // would make a newer broker that has dropped support for that level refuse to start.
             feature_level: machine
                 .as_ref()
                 .filter(|it| phase.caught_up && it.cluster().is_some())
@@ -156,7 +157,8 @@ impl Handshake {
         }
         let (id, machine) = (BrokerId(request.broker_id), machine.borrow());
         match request.incarnation {
-            // The requester has an empty disk, and would rejoin under its original incarnation.
+            // Incarnation 0 means that the requester has an empty data directory. It would rejoin
+            // as the same Raft node as before, so check its broker id alone.
             0 => machine.was_removed(id),
             _ if identity.cluster_id != request.cluster_id => false,
             incarnation => machine.has_removed(NodeId::new(id.0, incarnation)),

@@ -27,7 +27,8 @@ pub(crate) const FORMAT: u32 = 1;
 
 const FILE: &str = "node.toml";
 
-/// The file that holds a broker's join token until the cluster has assigned it an id.
+/// The file that holds a joining broker's random token until the cluster has assigned it an id. The
+/// cluster recognizes a repeated join request by the token.
 const JOINING: &str = "joining";
 
 /// The maximum size of an identity file. A larger file is corrupt.
@@ -117,7 +118,7 @@ impl Identity {
         Self { format: FORMAT, cluster_id, broker_id, incarnation, forming }
     }
 
-    /// The Raft node.
+    /// The broker's Raft node id.
     #[must_use]
     pub const fn node(&self) -> NodeId {
         NodeId { broker: BrokerId(self.broker_id), incarnation: Incarnation(self.incarnation) }

@@ -2,8 +2,9 @@
 //!
 //! 1. The broker asks the seeds for their cluster id. If the cluster already knows this broker, its
 //!    disk was wiped. It stops, because it has forgotten its votes.
-//! 2. The broker requests an incarnation, and an id if it has none. It persists its identity before
-//!    it participates in any Raft group.
+//! 2. The broker requests an incarnation (a number that tells it from earlier brokers with the same
+//!    id), and an id if it has none. It persists its identity before it participates in any Raft
+//!    group.
 //! 3. The broker registers its addresses. The controller connects to it and adds it to the metadata
 //!    Raft group as a learner.
 //!
@@ -37,8 +38,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(6);
 /// The delay between attempts to register.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Makes one attempt to join. Retries must pass the same `token`, because a response may have been
-/// lost.
+/// Makes one attempt to join. Retries must pass the same `token`, by which the cluster recognizes a
+/// request that it has already granted but whose response was lost.
 pub(super) async fn join(
     config: &Config,
     env: &Environment,
@@ -133,8 +134,8 @@ pub(crate) async fn ask(config: &Config, env: &Environment, handshake: &Handshak
     join_all(requests).await
 }
 
-/// Returns the seeds' cluster id once a seed reports both it and the feature level. Without the
-/// level, a broker that does not support it could be given an incarnation.
+/// Returns the seeds' cluster id, once a seed reports both the id and the cluster's feature level.
+/// Joining before the level is known could admit a broker that does not support it.
 fn decide(config: &Config, answers: &Responses) -> Result<Option<String>, String> {
     let me: BrokerId = config.broker();
     let answered = || answers.iter().filter_map(|(at, answer)| Some((at, answer.as_ref().ok()?)));

@@ -26,7 +26,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// lowest level, because a level can be raised later but never lowered.
 const FEATURE_LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The timeout of one attempt.
+/// The timeout of one attempt to register this broker or to form the cluster.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The addresses and software version that a broker registers.
@@ -51,7 +51,7 @@ impl Advertised {
             port: at.port,
         };
         let mut addresses: Vec<_> = self.listeners.iter().map(address).collect();
-        // The metadata stores addresses sorted, and the two lists are compared.
+        // Sort as the metadata does, because `register` compares this list with the stored one.
         addresses.sort();
         addresses
     }
@@ -60,7 +60,7 @@ impl Advertised {
 /// Keeps this broker's registration and its peers' addresses up to date until the broker stops.
 ///
 /// # Errors
-/// When the cluster rejects this broker: its data directory belongs to an earlier incarnation, or
+/// When the cluster rejects this broker: its id has since rejoined with a newer data directory, or
 /// it does not support the cluster's feature level.
 pub(crate) async fn follow(
     cluster: Arc<Cluster>,
@@ -160,7 +160,8 @@ async fn form(
         return Ok(());
     }
     if formation::initial_feature_level(config, handshake)?.is_none() {
-        // Repeat the handshakes to learn the missing levels. Those brokers may be down by now.
+        // Repeat the handshakes to learn which feature levels the remaining initial brokers
+        // support. Those brokers may be down by now.
         formation::others(config, env, handshake).await;
     }
     let level = match formation::initial_feature_level(config, handshake)? {

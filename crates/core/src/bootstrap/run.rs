@@ -32,7 +32,8 @@ use crate::network::Endpoint;
 use crate::peer::connections::Peers;
 use crate::replicas::{leaders, reassignment, reconcile, repair};
 
-/// The subdirectory of the data directory that holds the metadata view.
+/// The subdirectory of the data directory that holds the read-optimized copy of the metadata (see
+/// `cluster::view`).
 const VIEW_DIR: &str = "view";
 
 impl Core {
@@ -101,7 +102,8 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     Ok(())
 }
 
-/// Fails when another broker reports that this one was declared lost.
+/// Fails when another broker reports that an operator declared this broker permanently lost, in an
+/// unsafe recovery.
 async fn fail_if_declared_lost(mut notice: watch::Receiver<Option<String>>) -> Result<(), String> {
     match notice.wait_for(Option::is_some).await.as_deref() {
         Ok(Some(reason)) => Err(format!(
@@ -149,8 +151,9 @@ async fn open_cluster(
         .map_err(RunError::Refused)?;
     handshake.follow(metadata.view());
     if config.seeds.is_empty() && metadata.raft_status().last.is_none() {
-        // The metadata log is empty, so the broker knows no more than when it joined. Report the
-        // cluster id now: the other brokers may be waiting for it to form a quorum.
+        // The metadata log is empty, so this broker is in the same state as one that has just
+        // joined. Report the cluster id in handshakes without catching up first: the other brokers
+        // may need the id before they can join and form a quorum.
         handshake.join(identity);
     }
     let dir = config.data_dir.join(VIEW_DIR);

@@ -11,7 +11,8 @@ use tracing::{info, warn};
 
 use crate::cluster::Cluster;
 
-/// How often links are checked. A change of liveness is noticed at once.
+/// How often the connections between brokers are checked for one-way failures. A broker that goes
+/// down or comes back is noticed at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Logs changes until the broker stops.

@@ -49,7 +49,8 @@ pub(crate) struct Cluster {
     /// How long each unreachable broker has been down. `None` unless this broker is the controller.
     pub(crate) down_brokers: watch::Sender<Option<DownBrokers>>,
     machine: watch::Receiver<Arc<Machine>>,
-    /// When the last successful catch-up began.
+    /// When this broker began its last successful attempt to catch up with the controller's
+    /// metadata.
     caught_up: Mutex<Option<Instant>>,
     /// Whether this broker has applied all metadata changes committed before it started.
     has_caught_up: AtomicBool,
@@ -108,8 +109,9 @@ impl Cluster {
         if machine.cluster().is_none() {
             return Some("the cluster is forming".to_owned());
         }
-        // Wait until this build is registered. The previous build may have supported more feature
-        // levels, and an upgrade must not be finalized based on those.
+        // Wait until the metadata lists this broker's current software version. The version that it
+        // ran before may have supported more feature levels, and an upgrade must not be finalized
+        // based on those.
         let is_registered = |broker: &Broker| {
             !broker.addresses.is_empty() && broker.software.as_ref() == Some(&self.software)
         };
@@ -141,8 +143,8 @@ impl Cluster {
         self.node.live().into_iter().map(|node| node.broker).collect()
     }
 
-    /// The brokers that this one considers dead, which should not host or bootstrap new Raft
-    /// groups. A broker that has not been probed yet does not count as dead.
+    /// The brokers that this one considers dead, which should not get replicas of new partitions or
+    /// start their first election. A broker that has not been probed yet does not count as dead.
     pub(crate) fn dead_brokers(&self) -> Vec<BrokerId> {
         let liveness = self.node.liveness_changes();
         let liveness = liveness.borrow();

@@ -14,8 +14,8 @@ use crate::cluster::{Cluster, unexpected};
 /// The timeout for allocating a new block.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The low bits of an id, which come from the block counter. Each producer takes an id when it
-/// starts, and 1,000 starts a second would take 35 years to exhaust them.
+/// The number of low bits of a producer id, which come from the controller's counter. Each producer
+/// takes an id when it starts, and 1,000 starts a second would take 35 years to exhaust them.
 const BLOCK_BITS: u32 = 40;
 
 /// The total bits of an id. JSON parsers that use doubles keep only 53.

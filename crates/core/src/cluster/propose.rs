@@ -75,8 +75,8 @@ impl Cluster {
         self.has_caught_up.store(true, Ordering::Release);
     }
 
-    /// Like [`Cluster::catch_up`], but waits only for the in-memory metadata. The on-disk view can
-    /// be blocked by a full disk.
+    /// Like [`Cluster::catch_up`], but waits only for the in-memory metadata, and not for its copy
+    /// on disk (the view), which a full disk can block.
     pub(crate) async fn catch_up_in_memory(&self, deadline: Instant) -> Result<(), Error> {
         let read_index = self.read_index(deadline).await?;
         let timed_out =
@@ -105,7 +105,8 @@ impl Cluster {
             if !self.applied(index).await {
                 return false;
             }
-            // All changes up to `index` are published by now. Wait for the view to apply them.
+            // The in-memory metadata now has all changes up to `index`. Wait until the view, the
+            // copy that describe calls read, has them too.
             if let Some(changed) = self.machine().applied() {
                 self.view.reach(changed.index).await;
             }

@@ -125,7 +125,8 @@ pub struct RaftConfig {
     pub probe: Span,
     /// How long a broker may fail to answer probes before it is considered dead.
     pub probe_missed: Span,
-    /// How long a Raft group must be idle before it quiesces. Zero disables quiescing.
+    /// How long a Raft group must be idle before it stops sending heartbeats (quiesces). Zero keeps
+    /// heartbeats running.
     pub sleep_after: Span,
 }
 
@@ -138,8 +139,8 @@ pub struct StorageConfig {
     pub read_threads: u32,
     /// The maximum rate of disk reads for consumers in bytes per second, or zero for no limit.
     pub read_rate_max: ByteSize,
-    /// The percentage of time that those reads may take while the broker receives small writes. 100
-    /// disables this throttle.
+    /// The percentage of time that disk reads for consumers may take while the broker receives
+    /// small writes. 100 disables this throttle.
     pub read_percent: u32,
     /// The size of the in-memory cache of recent entries, across all partitions.
     pub tail_cache: ByteSize,
@@ -151,13 +152,14 @@ pub struct StorageConfig {
     pub clean_every: Span,
     /// The most deleted segment files that one log keeps for reuse. Zero disables recycling.
     pub spares_max: u32,
-    /// The period in which the scrubber rereads all data.
+    /// How often the background corruption check (the scrubber) rereads all data.
     pub scrub_every: Span,
-    /// The maximum read rate of the scrubber in bytes per second. Zero disables scrubbing.
+    /// The maximum read rate of the background corruption check, in bytes per second. Zero disables
+    /// the check.
     pub scrub_rate_max: ByteSize,
     /// The maximum read rate of compaction in bytes per second. Zero disables compaction.
     pub compact_rate_max: ByteSize,
-    /// The memory for keys during compaction.
+    /// The memory for the table of record keys that log compaction builds.
     pub compact_keys: ByteSize,
 }
 

@@ -80,7 +80,7 @@ async fn widen_coordinators(
     move_some(cluster, live, lost, "replicate group coordinators", plan).await;
 }
 
-/// The registered brokers that were declared permanently lost.
+/// The registered brokers that an operator declared permanently lost, in an unsafe recovery.
 fn declared_lost(cluster: &Cluster) -> BTreeSet<BrokerId> {
     let (machine, out) = (cluster.machine(), cluster.node.lost());
     let is_known = |node: &&NodeId| machine.broker(node.broker).is_some_and(|b| b.node() == **node);
@@ -174,9 +174,9 @@ fn may_leave(
         || partition.replicas.iter().any(|id| draining.contains(id))
 }
 
-/// Whether a partition counts against the limit of concurrent moves. It does not count if its
-/// target includes a broker to empty, because it will be reassigned. Nor does it count if it is
-/// stuck because its current or target replicas have no live majority.
+/// Whether a partition counts against the limit of concurrent moves. It does not count if it is
+/// assigned to one of the brokers being emptied (`from`), because it will be reassigned. Nor does
+/// it count if it is stuck because its current or target replicas have no live majority.
 fn is_moving(
     machine: &Machine,
     partition: &Partition,

@@ -18,17 +18,17 @@ use crate::replicas::reassignment::format_ids;
 /// the metadata.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The delay between membership steps.
+/// The delay between the steps of a membership change, such as adding a learner and promoting it.
 const STEP_PAUSE: Duration = Duration::from_millis(50);
 
-/// The timeout of one step. A membership change blocks without a quorum.
+/// The timeout of one step of a membership change, which would block forever without a quorum.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The allowed numbers of voters. An even number tolerates no more failures than the odd number
 /// below it.
 const SIZES: [usize; 3] = [5, 3, 1];
 
-/// A broker that could vote.
+/// A broker that could be a voter of the metadata Raft group.
 #[derive(Clone, Debug)]
 struct Candidate {
     node: NodeId,

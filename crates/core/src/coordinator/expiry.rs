@@ -22,14 +22,15 @@ use crate::core::Core;
 /// expiry and the assignment of new topics.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A tick that takes longer than this means that the process was paused or starved, and may have
-/// unread heartbeats.
+/// If the wait between two checks takes longer than this, the process was paused or starved.
+/// Members' heartbeats may then be waiting unread, so their timeouts are restarted.
 const STALL_THRESHOLD: Duration = Duration::from_millis(900);
 
 /// The timeout of a proposal. The next check proposes the command again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a new coordinator leader waits for current metadata before it resolves topics.
+/// How long a coordinator's new leader waits for current metadata before it matches subscriptions
+/// against the existing topics.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of concurrent proposals per coordinator.
@@ -66,7 +67,8 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
     }
 }
 
-/// The state for which a coordinator's subscriptions were last resolved.
+/// The metadata and coordinator state as of the last time that the coordinator's subscriptions were
+/// matched against the existing topics.
 #[derive(Clone)]
 struct Resolved {
     machine: Arc<Machine>,
@@ -74,8 +76,9 @@ struct Resolved {
     changes: u64,
 }
 
-/// Checks the groups of one coordinator. Returns the state that they are now up to date with, or
-/// `None` if the next check must resolve their topics again.
+/// Expires members and updates the topics of one coordinator's consumer groups. `seen` is the
+/// result of the previous check. Returns the state that the groups are now up to date with, or
+/// `None` if the next check must match their subscriptions against the metadata again.
 async fn check_groups(
     core: &Core,
     led: &LocalCoordinator,

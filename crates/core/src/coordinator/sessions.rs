@@ -21,10 +21,11 @@ pub(crate) struct Sessions(Mutex<BTreeMap<RaftGroupId, Session>>);
 struct Session {
     term: Term,
     since: Instant,
-    /// Whether this broker's metadata has caught up since the term began.
+    /// Whether this broker has caught up with the cluster metadata since it became the
+    /// coordinator's leader in `term`.
     caught_up: bool,
-    /// Whether all members have been checked once in this term. If so, an unseen member has just
-    /// joined.
+    /// Whether the expiry task has checked all members once in this term. After that, a member
+    /// without a recorded heartbeat must have just joined.
     checked: bool,
     heartbeats: BTreeMap<(GroupName, MemberId), Instant>,
     /// The members that must release partitions. The timestamp from the log identifies the
@@ -85,7 +86,8 @@ impl Sessions {
         }
     }
 
-    /// Whether the metadata has caught up in `term`.
+    /// Whether this broker has caught up with the cluster metadata since it became the leader of
+    /// `coordinator` in `term`.
     pub(crate) fn has_caught_up(&self, coordinator: RaftGroupId, term: Term) -> bool {
         let sessions = self.lock();
         sessions.get(&coordinator).is_some_and(|held| held.term == term && held.caught_up)
@@ -122,9 +124,10 @@ impl Sessions {
         }
     }
 
-    /// The time since the member's last heartbeat, or at most since the term began. A member that
-    /// joined later counts from its first check, because `retain` may have dropped a heartbeat that
-    /// arrived before the join was applied.
+    /// The time since the member's last heartbeat. If none is recorded, the time counts from when
+    /// this broker became leader, or for a member that joined later from the first call for that
+    /// member. Such a member can lack a record because `retain` drops a heartbeat that arrives
+    /// before the join is applied.
     pub(crate) fn silence(
         &self,
         coordinator: RaftGroupId,
@@ -138,9 +141,10 @@ impl Sessions {
         heartbeats.or_insert(first).elapsed()
     }
 
-    /// How long this leader has seen the revocation that began at log time `since`. It uses the
-    /// local clock because other brokers' clocks may be skewed, and members cannot release
-    /// partitions while there is no leader.
+    /// How long this leader has been waiting for the member to release its revoked partitions.
+    /// `since` is the log timestamp at which the revocation began, and serves only to identify it.
+    /// The wait is measured on the local clock, because other brokers' clocks may be skewed and
+    /// members cannot release partitions while there is no leader.
     pub(crate) fn revoking(
         &self,
         coordinator: RaftGroupId,

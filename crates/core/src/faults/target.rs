@@ -11,7 +11,8 @@ pub(super) enum Target {
     Index,
     /// The checkpoint of the state at a segment's start.
     Start,
-    /// The vote log: the votes, commit indexes and durable positions of all Raft groups.
+    /// The vote log: one file with the Raft term and vote, the commit index and the last synced log
+    /// position of every Raft group.
     Votes,
     /// The temporary file that replaces the vote log.
     VotesCopy,

@@ -55,7 +55,7 @@ impl Budget {
     /// `least`.
     pub(crate) fn reserve_up_to(self: &Arc<Self>, wanted: usize, least: usize) -> Reservation {
         let left = self.max.saturating_sub(self.used());
-        // Take at most a quarter of the rest, so that one caller cannot starve the next.
+        // Take at most a quarter of the free bytes, so that one caller cannot starve the next.
         let bytes = wanted.min((left / 4).max(least));
         self.used.fetch_add(bytes, Ordering::Relaxed);
         Reservation { budget: Arc::clone(self), bytes }

@@ -42,8 +42,8 @@ pub(super) const CALL_BYTES: u64 = 32 << 10;
 /// with one small batch.
 pub(super) const FETCH_STREAM_BYTES: u64 = 128 << 10;
 
-/// The memory that compaction needs in addition to its keys, in bytes: a decompressed batch, its
-/// retained records and a log entry.
+/// The memory that compaction needs in addition to its table of record keys, in bytes: a
+/// decompressed batch, its retained records and a log entry.
 pub(super) const COMPACT_BYTES: u64 = 3 * COMPACT_DECOMPRESS_BYTES_MAX as u64;
 
 /// The most bytes that all subscriptions hold: their shared budget, plus the minimum that each
@@ -76,11 +76,11 @@ pub fn memory_bytes_max(config: &Config) -> u64 {
 pub const MEMORY_PER_REPLICA: u64 = 512 << 10;
 
 /// The files that a replica normally has open at most: its active segment, and a closed segment
-/// that is being read. A quiesced replica has only the first.
+/// that is being read. An idle replica has only its active segment open.
 pub const OPEN_FILES_PER_REPLICA: u64 = 2;
 
-/// The open files other than replicas and connections: the vote log, the view, the runtime, log
-/// output and short-lived files.
+/// The open files other than those of replicas and connections: the file of Raft votes, the
+/// metadata's key-value store, the runtime, log output and short-lived files.
 pub(super) const OPEN_FILES_BASE: u64 = 256;
 
 /// The most file descriptors, including connections, that a broker with this configuration needs to

@@ -45,11 +45,11 @@ pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// can send.
 pub const CONNECTION_WINDOW_BYTES: u32 = 2 << 20;
 
-/// The window of one stream between brokers. It is larger because one stream carries the entries of
-/// all partitions, possibly over a high-latency link.
+/// The HTTP/2 flow-control window of one stream between brokers. It is larger than a client's
+/// because one stream carries the entries of all partitions, possibly over a high-latency link.
 pub const INTERNAL_STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
-/// The window of one connection between brokers.
+/// The HTTP/2 flow-control window of one connection between brokers.
 pub const INTERNAL_CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 
 /// The largest HTTP/2 frame in bytes.
@@ -92,7 +92,8 @@ pub const FETCH_RESPONSE_BYTES_DEFAULT: usize = 1 << 20;
 /// The highest size limit that a fetch stream may request for its responses.
 pub const FETCH_RESPONSE_BYTES_MAX: usize = 8 << 20;
 
-/// The most bytes that a fetch response may wait for.
+/// The highest `min_bytes` that a fetch stream may request, which is how much data the broker waits
+/// for before it responds.
 pub const FETCH_MIN_BYTES_MAX: usize = 1 << 20;
 
 /// The most flow-control credit of a fetch stream in bytes. Further credit is ignored.
@@ -136,14 +137,16 @@ pub const COMPACTED_DECOMPRESSED_BYTES_MAX: usize = tidelog_raft::COMPACT_DECOMP
 /// A batch that decompresses to at most this many bytes is small: several are validated at once.
 pub const SMALL_BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// How many small batches are validated at once, at least. See [`validations_max`].
+/// The lower bound on how many small compressed batches may be validated concurrently. See
+/// [`validations_max`].
 pub const VALIDATIONS_MIN: usize = 2;
 
 /// How many `FetchRecords` calls and validations of large batches decompress at once; others wait.
 pub const DECOMPRESSIONS_MAX: usize = 1;
 
-/// Batches of one produce stream that may wait for validation; beyond, the stream is not read. This
-/// keeps one client from filling the queue in front of the others.
+/// The most batches of one produce stream that may wait for validation. At the limit, the broker
+/// stops reading the stream, so that one client cannot delay the validation of other clients'
+/// batches.
 pub const STREAM_VALIDATIONS_MAX: usize = 4;
 
 /// The most concurrent `ProduceRecords` and `FetchRecords` calls.
@@ -208,7 +211,8 @@ pub const SUBSCRIPTION_CHUNKS_MAX: usize = 4;
 /// gRPC clients accept messages of up to 4 MiB by default.
 pub const SUBSCRIBE_CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// The bytes that a chunk may hold even when the subscriptions' budget is exhausted.
+/// The bytes that a subscription may read from a partition at a time, even when the subscriptions'
+/// memory budget is exhausted.
 pub const SUBSCRIBE_CHUNK_BYTES_MIN: usize = 32 << 10;
 
 /// The most concurrent calls that change topics or inspect partitions.

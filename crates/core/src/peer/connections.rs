@@ -16,8 +16,8 @@ use crate::limits;
 /// The timeout for establishing a connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection attempt that completes later than this was not being polled, or it would have timed
-/// out.
+/// A connection attempt that takes longer than this must have been suspended (not polled), because
+/// otherwise `DIAL_TIMEOUT` would have ended it. Its result is outdated.
 const DIAL_STALE: Duration = Duration::from_secs(3);
 
 /// The keepalive interval, even for idle connections. Without pings, every call on a silently
@@ -31,7 +31,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// reaches its stream limit, so long polls must not share a connection with short calls.
 const LONG_POLL_CONNECTIONS: usize = 4;
 
-// All group calls, and as many reads again, may be long-polling the same broker.
+// The connections must have enough streams for the worst case: every allowed consumer group call,
+// and an equal number of fetches, long-polling the same broker.
 const _: () = assert!(
     LONG_POLL_CONNECTIONS * limits::INTERNAL_STREAMS_PER_CONNECTION_MAX as usize
         >= 2 * limits::GROUP_CALLS_MAX
@@ -58,7 +59,7 @@ impl Peers {
         Self { connector, links: Mutex::default() }
     }
 
-    /// A connection to `address`. Long polls take turns on connections of their own.
+    /// A connection to `address`. Long polls use separate connections, in round-robin order.
     pub(super) fn channel(&self, address: &str, is_long_poll: bool) -> io::Result<Channel> {
         let mut all = self.links.locked();
         if !all.contains_key(address) {

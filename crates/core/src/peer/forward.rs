@@ -77,7 +77,8 @@ pub(crate) enum ForwardError {
 }
 
 impl ForwardError {
-    /// The other broker's error. If there is none, `unreachable` makes one from the reason.
+    /// Returns the error that the other broker responded with. If it did not respond, calls
+    /// `unreachable` with the reason to build an error.
     pub(crate) fn or_else(self, unreachable: impl FnOnce(String) -> Error) -> Error {
         match self {
             Self::Rejected(error) => error,

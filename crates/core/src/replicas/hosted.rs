@@ -21,12 +21,13 @@ pub(crate) struct Replica {
     pub(crate) group: RaftGroupId,
     pub(crate) topic: TopicName,
     pub(crate) state: ReplicaState,
-    /// This partition's budget for in-flight batches.
+    /// This partition's memory budget for produced batches that are waiting for an ack.
     pub(crate) share: Arc<Budget>,
     /// The produce rate limiter, if a limit is configured.
     pub(crate) throttle: Option<Throttle>,
     pub(crate) traffic: Traffic,
-    /// The read throttle of consumers that open a reader for each request and so cannot keep one.
+    /// The disk read throttle that all `FetchRecords` calls on this replica share. Each call opens
+    /// a new reader, so the throttle's state must be kept here between calls.
     pub(crate) read_pause: watch::Sender<ReadPause>,
     batch_rules: RwLock<BatchRules>,
 }
@@ -53,7 +54,8 @@ pub(crate) enum ReplicaState {
     Open(Partition),
     /// An active replica of a group coordinator.
     Coordinator(Coordinator),
-    /// A replica quarantined after corruption or a disk failure. It neither votes nor acks.
+    /// A replica that was taken offline after corruption or a disk failure, with the reason. It
+    /// neither votes nor acks.
     Quarantined(String),
 }
 

@@ -1,6 +1,6 @@
 //! Background tasks for the partitions that this broker leads: report new leaderships to the
 //! controller, transfer leadership back to preferred replicas, and give up leadership while the
-//! broker is unfit to lead.
+//! broker is unhealthy, for example because its disk is nearly full.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,24 +18,25 @@ use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::replicas::hosted::Replica;
 
-/// How long reports are batched, since many Raft groups elect at once. The delay doubles while
-/// elections continue, because each report makes every broker scan all its replicas.
+/// How long the broker collects new leaderships before it reports them to the controller, since
+/// many Raft groups elect at once. The delay doubles while elections continue, because each report
+/// makes every broker scan all its replicas.
 const BATCH_DELAY_MIN: Duration = Duration::from_millis(5);
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(320);
 
 /// A batch of reports is sent early after this long without a leadership change.
 const QUIET_PERIOD: Duration = Duration::from_millis(40);
 
-/// How soon after sending reports the broker checks that the metadata has them.
+/// How soon after reporting its leaderships the broker checks that the metadata lists them.
 const RECHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// How often all replicas are checked, in case a notification was missed.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The most reports in one command.
+/// The most leaderships that one command reports to the controller.
 const REPORTS_MAX: usize = 1_000;
 
-/// The timeout for proposing reports.
+/// The timeout for reporting leaderships to the controller.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval between rounds of preferred leader balancing.
@@ -50,16 +51,18 @@ const TRANSFERS_PER_ROUND_MAX: usize = 8;
 /// The delay between transfers within a round.
 const TRANSFER_DELAY: Duration = Duration::from_millis(200);
 
-/// How often the broker checks whether it is unfit to lead.
+/// How often the broker checks whether it should give up its leaderships, for example because its
+/// disk is nearly full.
 const FITNESS_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The most concurrent transfers away from a broker that is unfit to lead.
+/// The most concurrent leadership transfers away from an unhealthy broker.
 const CONCURRENT_TRANSFERS_MAX: usize = 32;
 
-/// The most entries by which the target of a transfer may lag.
+/// The most log entries by which a follower may lag and still be given the leadership.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// Reports leaderships until the node stops.
+/// Reports to the controller each partition that this broker becomes the leader of, until the
+/// broker stops.
 pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
     let (changed, mut changes) = mpsc::channel(1);
     let mut watched: BTreeMap<RaftGroupId, tokio::task::JoinHandle<()>> = BTreeMap::new();
@@ -90,7 +93,7 @@ pub(crate) async fn report(core: Arc<Core>, cluster: Arc<Cluster>) {
     }
 }
 
-/// Completes once no leadership has changed and no replica has arrived for a while.
+/// Completes once no leadership has changed and no replica was added for `QUIET_PERIOD`.
 async fn wait_until_quiet(changes: &mut mpsc::Receiver<()>, additions: &mut watch::Receiver<()>) {
     loop {
         tokio::select! {

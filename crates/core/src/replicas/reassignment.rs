@@ -1,8 +1,9 @@
 //! Carries out the reassignments of the partitions that this broker leads.
 //!
-//! A move starts as a new target in the metadata. The partition's leader changes the Raft
-//! membership one step at a time, and reports to the controller when it matches the target. The
-//! brokers that were removed then delete their replicas in `reconcile`.
+//! A move starts when the metadata assigns the partition a new set of replicas, its target. The
+//! partition's leader changes the Raft membership one step at a time, and reports to the controller
+//! when it matches the target. The brokers that were removed then delete their replicas in
+//! `reconcile`.
 //!
 //! The leader acts only on a target that it read from metadata refreshed after its election.
 //! `state::metadata::moves` explains why.
@@ -21,18 +22,18 @@ use tracing::{debug, info, warn};
 use crate::cluster::Cluster;
 use crate::replicas::hosted::Replica;
 
-/// The most concurrent membership steps. A higher value moves faster, and a lower one disturbs
-/// clients less.
+/// The most partitions whose Raft membership this broker changes concurrently. A higher value
+/// finishes moves faster, and a lower one disturbs clients less.
 const CONCURRENT_STEPS_MAX: usize = 8;
 
 /// How often the broker checks whether it has become leader of a partition that must move.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The delay between steps. It doubles up to [`POLL_INTERVAL`] while no move makes progress,
-/// because each step contacts a quorum.
+/// The delay between the steps of a membership change. It doubles up to [`POLL_INTERVAL`] while no
+/// move makes progress, because each step contacts a quorum.
 const STEP_PAUSE: Duration = Duration::from_millis(100);
 
-/// The timeout of one step. A membership change blocks without a quorum.
+/// The timeout of one step of a membership change, which would block forever without a quorum.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for reporting finished moves.
@@ -53,7 +54,7 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
                 Err(_) if is_all_settled(&cluster.machine()) => changes.changed().await,
                 Err(_) => Ok(()),
             };
-            // The metadata replica has stopped, so no more targets will arrive.
+            // The metadata replica has stopped, so no more reassignments will arrive.
             if changed.is_err() {
                 return;
             }
@@ -88,16 +89,19 @@ fn is_all_settled(machine: &Machine) -> bool {
     machine.live_partitions().all(|(_, partition)| is_settled(machine, partition))
 }
 
-/// Whether the reported voters match the partition's target, and all removed replicas are released.
+/// Whether the partition has no move in progress: the voters that its leader reported match its
+/// assigned replicas, and every removed replica has been told that it may delete its data.
 pub(crate) fn is_settled(machine: &Machine, partition: &Partition) -> bool {
     let voters: BTreeSet<NodeId> = partition.voters.iter().copied().collect();
     let target: BTreeSet<NodeId> = machine.target_nodes(partition).into_iter().collect();
     voters == target && partition.leaving.iter().all(|leaving| leaving.released)
 }
 
-/// Takes one step for each partition. Returns whether any made progress.
+/// Advances the Raft membership change of each partition by one step. Returns whether any made
+/// progress.
 async fn step_all(cluster: &Cluster, due: Vec<PendingMove>) -> bool {
-    // Catch up after the elections that `due` saw, so that all replicas released earlier are known.
+    // Refresh the metadata now that this broker is the leader. An outdated assignment could add
+    // back a replica that was already told to delete its data.
     if let Err(err) = cluster.refresh().await {
         debug!(%err, "partition moves are waiting for a metadata refresh");
         return false;
@@ -131,7 +135,7 @@ enum Step {
     Finished(MembersReport),
 }
 
-/// Takes one step.
+/// Advances one partition's Raft membership by one step towards its assigned replicas.
 async fn step(machine: &Machine, PendingMove { replica, term }: PendingMove) -> Step {
     let group = replica.group;
     let Some(partition) = machine.partition(group) else { return Step::Waiting };

@@ -2,12 +2,13 @@
 //!
 //! Invariants:
 //! - A replica is deleted only because its topic is *deleting* or its partition has *released* this
-//!   node, never because it is absent from the metadata.
+//!   node (the metadata records that a move has removed it for good), never because it is absent
+//!   from the metadata.
 //! - The broker creates a replica, or deletes a released one, only after it has caught up with the
 //!   metadata since its start. Stale metadata could make it repeat what it did before a restart.
 //!   Existing replicas are opened without waiting.
-//! - A broker that rejoins as a new incarnation is a new Raft node. It starts as a learner, and
-//!   never acts as the voter that it replaced.
+//! - A broker that rejoins with an empty disk gets a new incarnation number, which makes it a new
+//!   Raft node. It starts as a learner, and never acts as the voter that it replaced.
 //! - A corrupt replica stays quarantined until all its lost data is restored. See `repair`.
 
 use std::collections::BTreeSet;
@@ -35,9 +36,10 @@ const CONCURRENT_OPENS_MAX: usize = 64;
 /// How many replicas are deleted concurrently.
 const CONCURRENT_DELETES_MAX: usize = 16;
 
-/// How many positions a new replica is moved back in the opening order if it starts the first
-/// election, so that the other voters have opened theirs by then. If this is too low, its vote
-/// requests find no replica. If it is too high, the other voters time out and campaign.
+/// When many new replicas are opened, one that will start its Raft group's first election is moved
+/// back by this many positions, so that the other voters have opened their replicas by then. If
+/// this is too low, its vote requests find no replica. If it is too high, the other voters time out
+/// and campaign.
 const FIRST_LEADER_DELAY: usize = 192;
 
 /// The delay before a failed reconciliation is retried.
@@ -57,7 +59,8 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
             is_fresh = refreshed.is_ok();
             machine = cluster.machine();
         }
-        // Publish the names first, so that the log names a new replica from its first line on.
+        // Give the logger the topic names first, so that even the first log line about a new
+        // replica shows its topic's name.
         log_names::publish(&machine);
         if !reconcile(&cluster, &config, &machine, is_fresh).await {
             sleep(RETRY_DELAY).await;
@@ -108,7 +111,8 @@ async fn reconcile(
     opened && deleted && left
 }
 
-/// Whether a replica must be created, or a released one deleted. Both require fresh metadata.
+/// Whether a replica must be created, or one that has moved to another broker must be deleted. Both
+/// require up-to-date metadata.
 fn needs_fresh_metadata(cluster: &Cluster, machine: &Machine) -> bool {
     let me = cluster.me;
     machine.live_partitions().any(|(group, partition)| {
@@ -245,8 +249,8 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
     true
 }
 
-/// The partitions that have released this node's replica, each with the log index of that
-/// membership.
+/// The partitions that have moved off this broker and no longer need its replica, each with the log
+/// index of the Raft membership that removed the replica.
 fn released(cluster: &Cluster, machine: &Machine) -> Vec<(RaftGroupId, LogIndex)> {
     let has_released = |(_, partition): &(RaftGroupId, &Partition)| {
         partition.has_released(cluster.me)
@@ -257,7 +261,8 @@ fn released(cluster: &Cluster, machine: &Machine) -> Vec<(RaftGroupId, LogIndex)
     released.map(|(group, partition)| (group, at(partition))).collect()
 }
 
-/// Deletes the replicas that partitions have released, and reports it.
+/// Deletes the replicas of partitions that have moved off this broker, and reports that to the
+/// controller.
 async fn leave(cluster: &Arc<Cluster>, groups: Vec<(RaftGroupId, LogIndex)>) -> bool {
     if groups.is_empty() {
         return true;

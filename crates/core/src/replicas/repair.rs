@@ -1,7 +1,8 @@
 //! Quarantines and repairs corrupt replicas.
 //!
-//! The scrubber finds corruption in open replicas, and `reconcile` finds it when it opens one. In
-//! both cases the replica is quarantined, refetches the lost data from its leader, and is reopened.
+//! The background checksum scan (the scrubber) finds corruption in open replicas, and `reconcile`
+//! finds it when it opens one. In both cases the replica is taken offline (quarantined), refetches
+//! the lost data from its leader, and is reopened.
 
 use std::sync::Arc;
 use std::time::Duration;

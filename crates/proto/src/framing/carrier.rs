@@ -45,8 +45,8 @@ impl Pieces {
 
     /// Whether enough is buffered that it should be sent before more messages are encoded.
     pub(super) fn is_due(&self) -> bool {
-        /// A lower value means more system calls. A higher one buffers more responses for a client
-        /// that has stopped reading.
+        /// The buffered size at which to send. A lower value means more system calls. A higher one
+        /// buffers more responses for a client that has stopped reading.
         const DUE_BYTES: usize = 32 * 1024;
         !self.closed.is_empty() || self.open.len() >= DUE_BYTES
     }

@@ -28,7 +28,8 @@ struct Piece {
 }
 
 impl Piece {
-    /// Returns the next `bytes` bytes as a slice, if they are large enough to share the buffer.
+    /// Returns the next `bytes` bytes without a copy, if they are large and make up almost all of
+    /// the buffer that the slice would keep alive.
     fn share(&self, bytes: usize) -> Option<Bytes> {
         let least = LARGE_BYTES.max(self.capacity - self.capacity / 64);
         (least..=self.rest.len()).contains(&bytes).then(|| self.rest.slice(..bytes))

@@ -40,16 +40,17 @@ use crate::v1;
 /// The size of gRPC's message prefix: a compression flag and a 4-byte length.
 pub const HEAD_BYTES: usize = 5;
 
-/// Batches of at least this size are sent as their own frame. A lower value means more system
-/// calls, and a higher one would copy batches of the default size.
+/// Batches of at least this size are sent as their own HTTP/2 frame, without a copy. A lower value
+/// means more system calls. With a higher one, batches of the producer's default size would be
+/// copied.
 const LARGE_BYTES: usize = 128 * 1024;
 
 /// The kind of peer that calls a method, which determines whether its frames are copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// An untrusted client, whose frames are copied once. A frame shares a connection buffer of
-    /// unknown size, and a client could use padding to pin 16 times more memory than the budgets
-    /// count.
+    /// An untrusted client, whose frames are copied once. Without the copy, a frame would keep the
+    /// connection's whole read buffer alive, and a client could use HTTP/2 padding to hold 16 times
+    /// more memory than the broker accounts for.
     Anybody,
     /// Another broker, whose large frames are used without a copy.
     Broker,

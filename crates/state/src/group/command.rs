@@ -71,8 +71,8 @@ pub enum Command {
         group: GroupName,
         /// The member.
         member: MemberId,
-        /// The member's revision when the leader saw the timeout. If the revision has changed
-        /// since, the command has no effect.
+        /// The member's revision (a counter of changes to its assignment and settings) when the
+        /// leader saw the timeout. If the revision has changed since, the command has no effect.
         revision: u64,
     },
     /// Updates the group after topics were created, deleted or given more partitions.

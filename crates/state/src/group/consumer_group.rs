@@ -21,8 +21,8 @@ pub enum State {
 /// A consumer group.
 ///
 /// Invariants:
-/// - A partition has at most one owner, and its grant epoch is higher than any epoch in which an
-///   earlier owner had it.
+/// - A partition has at most one owner. The group epoch in which that owner got it is higher than
+///   any epoch in which an earlier owner had it.
 /// - `revocations` lists exactly the owned partitions that are marked as revoking. Every other
 ///   owned partition is with its target member, and every partition with a subscriber has an owner.
 /// - `topics` contains only topics that a member subscribes to, by name or by pattern.
@@ -162,7 +162,7 @@ impl Group {
         self.revocations.get(&(topic, partition)).is_some_and(|revocation| revocation.fenced)
     }
 
-    /// The owner of each owned partition.
+    /// The member that currently owns each partition. Partitions without an owner are left out.
     pub(super) fn owners(&self) -> BTreeMap<Partition, MemberId> {
         let held = |(id, member): (&MemberId, &Member)| {
             let id = id.clone();

@@ -51,7 +51,8 @@ pub struct Member {
     pub revision: u64,
     /// The partitions that the member owns, including revoked ones that it has yet to release.
     pub holdings: BTreeMap<Partition, Ownership>,
-    /// The append time of the member's oldest unacknowledged revocation.
+    /// When the member was asked to release the oldest revoked partition that it still owns, by the
+    /// timestamp of that log entry.
     pub revoking_since: Option<Timestamp>,
     /// The earlier members with this instance id, newest first, at most
     /// [`REPLACED_MAX`](super::REPLACED_MAX). They are fenced and cannot rejoin.

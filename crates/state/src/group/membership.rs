@@ -21,7 +21,8 @@ pub const PATTERN_BYTES_MAX: usize = 1_024;
 pub const PATTERNS_MAX: usize = 32;
 /// The maximum length of a client id, in bytes.
 pub const CLIENT_ID_BYTES_MAX: usize = 255;
-/// How many replaced members a group remembers per instance id, in order to fence them.
+/// How many replaced static members a group remembers per instance id, in order to reject their
+/// requests.
 pub const REPLACED_MAX: usize = 8;
 /// The shortest session and rebalance timeout.
 pub const TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -69,7 +70,8 @@ impl Group {
         let replaced =
             same_instance.as_ref().map(|same_instance| step.group.instance_history(same_instance));
         if let Some(same_instance) = &same_instance {
-            // Only a new member inherits the partitions. An existing member already has its own,
+            // The joining member replaces the static member with the same instance id. It inherits
+            // that member's partitions only if it is new: an existing member already has its own,
             // and would have to release them in exchange.
             step.remove(same_instance, (!known).then_some(&join.member));
         }

@@ -14,13 +14,14 @@ use super::{Group, Member, Ownership, Partition};
 pub(super) struct Step<'a> {
     pub(super) group: &'a mut Group,
     now: Timestamp,
-    /// The epoch of the grants in this step.
+    /// The next group epoch, which is recorded on each partition that this command grants.
     epoch: u32,
     /// Whether any partition was granted or released.
     ownership_changed: bool,
     /// Members that gained or released a partition, and so get a new member epoch.
     reassigned: BTreeSet<MemberId>,
-    /// Members that get a new revision even if their epoch stays the same.
+    /// Members whose heartbeat response changes even if their epoch stays the same. They get a new
+    /// revision.
     notified: BTreeSet<MemberId>,
     /// The partitions of removed members, each with its preferred next owner.
     freed: BTreeMap<Partition, MemberId>,
@@ -40,7 +41,8 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Marks the member for a new revision, which completes its waiting heartbeat.
+    /// Notes that the member's heartbeat response has changed. The member gets a new revision,
+    /// which completes its long-polling heartbeat.
     pub(super) fn notify(&mut self, member: &MemberId) {
         self.notified.insert(member.clone());
     }
@@ -73,7 +75,8 @@ impl<'a> Step<'a> {
         self.group.revocations.remove(&partition)?.to
     }
 
-    /// Grants a partition to a member. If the member already owns it, only the grant epoch changes.
+    /// Grants a partition to a member. If the member already owns it, only the epoch recorded for
+    /// the grant changes, which makes the member resume from the committed offset.
     pub(super) fn grant(&mut self, member: &MemberId, partition: Partition) {
         let granted = self.epoch;
         let Some(owner) = self.group.members.get_mut(member) else { return };
@@ -82,7 +85,8 @@ impl<'a> Step<'a> {
         self.reassigned.insert(member.clone());
         self.ownership_changed = true;
         if let Some(revocation) = self.group.revocations.get_mut(&partition) {
-            // A seek hit a revoked partition. Its owner cannot see the new offset, so fence it.
+            // A seek has reset the offset of a partition that is being revoked. Its owner cannot
+            // see the new offset, so reject the owner's commits for it.
             revocation.fenced = true;
         }
     }

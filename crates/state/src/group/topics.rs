@@ -7,7 +7,7 @@ use tidelog_types::{ErrorCode, TopicId, TopicName};
 use super::{Rejection, Subscription};
 use crate::metadata::{PARTITIONS_MAX, TOPICS_MAX};
 
-/// The result of resolving subscriptions against the cluster's metadata.
+/// The existing topics that a group's subscriptions select, by name or by pattern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topics {
     /// The id and partition count of each subscribed topic that exists.

@@ -1,9 +1,9 @@
 //! Rules that a broker checks before it proposes a command.
 //!
-//! These rules are not part of [`Machine::apply`]. Logs hold commands that break them, and older
-//! brokers accept such commands, so rejecting one while applying it would make replicas diverge.
-//! The price is that two concurrent requests can each pass and together break a rule. A rule here
-//! must therefore only catch mistakes: no invariant may depend on it.
+//! These rules are not part of [`Machine::apply`]. Existing logs hold commands that violate them,
+//! and older brokers accept such commands, so rejecting one while applying it would make replicas
+//! diverge. As a result, two concurrent requests can each pass and together violate a rule. A rule
+//! here must therefore only catch mistakes: no invariant may depend on it.
 
 use tidelog_types::FeatureLevel;
 

@@ -54,7 +54,8 @@ pub struct Address {
 pub struct BrokerSpec {
     /// The broker id.
     pub id: BrokerId,
-    /// The incarnation stored in the broker's data directory.
+    /// The incarnation stored in the broker's data directory. It increases each time the broker
+    /// rejoins with an empty disk.
     pub incarnation: Incarnation,
     /// The broker's rack. The replicas of a partition are spread across racks.
     pub rack: Option<String>,
@@ -108,7 +109,7 @@ impl BrokerSpec {
 pub struct Broker {
     /// The broker id.
     pub id: BrokerId,
-    /// The broker's current incarnation.
+    /// The broker's current incarnation, which increases each time it rejoins with an empty disk.
     pub incarnation: Incarnation,
     /// The broker's rack.
     pub rack: Option<String>,
@@ -119,8 +120,8 @@ pub struct Broker {
     pub software: Option<Software>,
     /// Whether the broker is draining: its replicas move to other brokers, and it gets no new ones.
     pub is_draining: bool,
-    /// The idempotency token of the request for the current incarnation, so that a retry doesn't
-    /// raise the incarnation again.
+    /// The idempotency token of the broker's latest join request. A retry with the same token gets
+    /// the same incarnation number instead of a higher one.
     pub(super) incarnation_token: u128,
 }
 

@@ -11,7 +11,8 @@ use tidelog_types::{BrokerId, RaftGroupId, TopicId};
 pub enum Change {
     /// The cluster was bootstrapped.
     Formed,
-    /// A broker was added or removed, or its incarnation, registration or drain state changed.
+    /// A broker was added or removed, rejoined with an empty disk, changed its registration, or
+    /// started or stopped draining.
     Broker(BrokerId),
     /// The cluster's feature level was raised.
     FeatureLevel,
@@ -25,6 +26,7 @@ pub enum Change {
     TopicDeleting(TopicId),
     /// All replicas of a deleted topic are gone, and the topic has been removed from the metadata.
     TopicGone(TopicId),
-    /// A partition was added, or its state, target, reported leader or reported voters changed.
+    /// A partition was added, or its state, assigned replicas, reported leader or reported voters
+    /// changed.
     Partition(RaftGroupId),
 }

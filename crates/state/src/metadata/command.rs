@@ -13,8 +13,8 @@
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
-//! The proposer chooses all random values (ids, tokens and the placement rotation) and puts them
-//! into the command, so that every replica gets the same result.
+//! The proposer chooses all random values (ids, tokens and the broker at which round-robin
+//! placement starts) and puts them into the command, so that every replica gets the same result.
 
 use tidelog_types::{
     BrokerId, FeatureLevel, Incarnation, LogPosition, NodeId, PartitionId, RaftGroupId, Term,
@@ -40,14 +40,14 @@ pub enum Command {
         /// The initial brokers.
         brokers: Vec<BrokerSpec>,
     },
-    /// Records a broker's addresses, rack and software when it starts. The broker must already have
-    /// an incarnation.
+    /// Records a broker's addresses, rack and software when it starts. The broker must already
+    /// belong to the cluster, as an initial broker or by joining.
     RegisterBroker {
         /// The broker.
         broker: BrokerSpec,
     },
-    /// Gives a broker with an empty data directory a new incarnation. An unknown broker id is added
-    /// to the cluster.
+    /// Admits a broker with an empty data directory and gives it a new incarnation number, so that
+    /// Raft treats it as a new node. An unknown broker id is added to the cluster.
     RenewBroker {
         /// The broker.
         broker: BrokerId,
@@ -113,7 +113,8 @@ pub enum Command {
         /// Brokers that the proposer cannot reach; see [`Command::CreateTopic`].
         unreachable: Vec<BrokerId>,
     },
-    /// Sets the target replicas of partitions, atomically.
+    /// Reassigns partitions to new sets of brokers, atomically. Their leaders then move the
+    /// replicas.
     MovePartitions {
         /// One per partition.
         moves: Vec<PartitionMove>,
@@ -123,7 +124,7 @@ pub enum Command {
         /// One per partition.
         reports: Vec<MembersReport>,
     },
-    /// Records that a node has deleted its replicas of partitions that released it.
+    /// Records that a node has deleted its replicas of partitions that have moved to other brokers.
     ReportLeft {
         /// The node.
         node: NodeId,
@@ -235,8 +236,10 @@ pub struct MembersReport {
     pub at: LogPosition,
     /// The voters. A joint configuration is never reported.
     pub voters: Vec<NodeId>,
-    /// The [`Partition::revision`](super::Partition::revision) that the leader read before it
-    /// confirmed its leadership with a quorum and then read the voters.
+    /// The version of the partition's replica assignment
+    /// ([`Partition::revision`](super::Partition::revision)) that the leader was working towards.
+    /// The leader read it first, then confirmed its leadership with a quorum, and then read the
+    /// voters.
     pub revision: u32,
 }
 
@@ -506,8 +509,8 @@ fn read_broker(reader: &mut Reader<'_>) -> Result<BrokerSpec, DecodeError> {
     Ok(BrokerSpec { id, incarnation, rack, addresses, software })
 }
 
-/// Reads a feature level other than the first. The first is always encoded by omission, so that
-/// each value has only one encoding.
+/// Reads a feature level above the lowest one. The lowest level is always encoded by leaving the
+/// field out, so that each value has only one encoding.
 pub(super) fn read_raised_level(reader: &mut Reader<'_>) -> Result<FeatureLevel, DecodeError> {
     let level = FeatureLevel(reader.u32()?);
     if level == FeatureLevel::FIRST { Err(reader.malformed()) } else { Ok(level) }

@@ -42,8 +42,8 @@ pub struct Machine {
     pub(super) cluster: Option<ClusterId>,
     pub(super) feature_level: FeatureLevel,
     pub(super) brokers: BTreeMap<BrokerId, Broker>,
-    /// The last incarnation of each removed broker. A broker that reuses the id gets a higher
-    /// incarnation, so that it is never confused with the old broker's data.
+    /// The last incarnation number of each removed broker. A broker that reuses the id gets a
+    /// higher number, so that Raft never mistakes it for the old broker.
     pub(super) removed: BTreeMap<BrokerId, Incarnation>,
     pub(super) topics: BTreeMap<TopicId, Topic>,
     pub(super) names: BTreeMap<TopicName, TopicId>,
@@ -147,8 +147,8 @@ impl Machine {
         })
     }
 
-    /// Whether the node is permanently gone, because its broker was removed or has a later
-    /// incarnation.
+    /// Whether the node is permanently gone, because its broker was removed or has since rejoined
+    /// with an empty disk.
     #[must_use]
     pub fn has_removed(&self, node: NodeId) -> bool {
         let known = self.brokers.get(&node.broker).map(|broker| broker.incarnation);
@@ -202,8 +202,8 @@ impl Machine {
         live.flat_map(groups)
     }
 
-    /// Whether the node should host a replica of the partition: it is a voter, is in the target, or
-    /// is leaving but has not been released.
+    /// Whether the node should host a replica of the partition: it is a voter, its broker is
+    /// assigned the partition, or it is being moved off but the Raft group may still need it.
     #[must_use]
     pub fn belongs_on(&self, node: NodeId, partition: &Partition) -> bool {
         if partition.has_released(node) {
@@ -216,7 +216,7 @@ impl Machine {
         is_target || partition.voters.contains(&node) || partition.may_need(node)
     }
 
-    /// The partition's target as nodes, using each broker's current incarnation.
+    /// The Raft node ids of the brokers that the partition is assigned to.
     #[must_use]
     pub fn target_nodes(&self, partition: &Partition) -> Vec<NodeId> {
         self.nodes_of(&partition.replicas)

@@ -1,7 +1,8 @@
 //! Partition reassignment.
 //!
-//! A move only sets a new target. The partition's leader then changes the Raft membership step by
-//! step, and reports each change. A node that is dropped from the target goes through three states:
+//! A move only sets a new *target*: the list of brokers that should hold the partition's replicas.
+//! The partition's leader then changes the Raft membership step by step, and reports each change. A
+//! node that is dropped from the target goes through three states:
 //!
 //! 1. *Leaving.* The Raft group may still need the node for its quorum, so the node keeps its
 //!    replica.
@@ -26,7 +27,7 @@ use super::{
 };
 
 impl Machine {
-    /// Sets the targets of partitions, atomically.
+    /// Assigns partitions to new lists of brokers, atomically.
     pub(super) fn move_partitions(
         &mut self,
         moves: &[PartitionMove],
@@ -60,8 +61,9 @@ impl Machine {
         Ok(Outcome::PartitionsMove { changed })
     }
 
-    /// Records the reported voters, and releases a partition's leaving nodes once its voters match
-    /// the target.
+    /// Records the voters that partition leaders have reported. Once a partition's voters match its
+    /// assigned replicas, the nodes that it is moving off are released, which lets them delete
+    /// their data.
     pub(super) fn report_members(
         &mut self,
         reports: &[MembersReport],
@@ -73,7 +75,8 @@ impl Machine {
             let target: BTreeSet<NodeId> = self.target_nodes(known).into_iter().collect();
             let Some(partition) = self.live_partition_mut(*group) else { continue };
             let is_newer = partition.voters_at.is_none_or(|known| known < *at);
-            // A repeated report still matters if the target has since changed to match the voters.
+            // A repeated report still matters if the partition has since been reassigned to exactly
+            // these voters.
             let is_same = partition.voters_at == Some(*at);
             let matches_target = partition.revision == *revision
                 && voters.iter().copied().collect::<BTreeSet<_>>() == target;
@@ -92,7 +95,8 @@ impl Machine {
         Outcome::Reported { accepted }
     }
 
-    /// Removes a released node from the partitions whose replicas it has deleted.
+    /// Records that `node` has deleted its replicas of partitions that moved off it, so that they
+    /// can be assigned to it again.
     pub(super) fn report_left(
         &mut self,
         node: NodeId,
@@ -111,7 +115,8 @@ impl Machine {
         Outcome::Reported { accepted }
     }
 
-    /// Removes the nodes that `is_gone` selects from all leaving lists. They will never report.
+    /// Stops waiting for the nodes that `is_gone` selects to delete their replicas of moved
+    /// partitions. Those nodes no longer exist, so they will never report it.
     pub(super) fn forget_left(&mut self, is_gone: impl Fn(NodeId) -> bool) {
         let partitions = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
         for partition in partitions {

@@ -36,7 +36,8 @@ pub enum Outcome {
         /// The broker's incarnation.
         incarnation: Incarnation,
     },
-    /// The broker has a new incarnation.
+    /// A broker with an empty data directory was admitted under a new incarnation number, which
+    /// makes it a new Raft node.
     Incarnation {
         /// The incarnation that the broker must store in its data directory.
         incarnation: Incarnation,
@@ -70,9 +71,9 @@ pub enum Outcome {
         /// The total number of partitions.
         partitions: u32,
     },
-    /// The new targets are stored. The replicas move in the background.
+    /// The new replica assignments are stored. The replicas move in the background.
     PartitionsMove {
-        /// The number of partitions whose target changed.
+        /// The number of partitions whose assignment changed.
         changed: u32,
     },
     /// The drain was started or cancelled.

@@ -33,7 +33,8 @@ pub fn place<'a>(
     let slots = ring.len() as u64;
     let place_one = |partition: u32| {
         let leader = (u64::from(rotation) + u64::from(partition)) % slots;
-        // Count laps from partition 0, so that each full lap is balanced for any rotation.
+        // A lap is one pass of the leaders around the ring of brokers. Count laps from partition 0,
+        // so that each full lap is balanced wherever in the ring it starts.
         let lap = u64::from(partition) / slots + u64::from(rotation) / slots;
         replicas(&ring, racks, leader as usize, lap, replication_factor as usize)
     };
@@ -67,7 +68,8 @@ fn replicas(
     lap: u64,
     replicas: usize,
 ) -> Vec<BrokerId> {
-    // The candidates follow the leader in the ring, shifted by one more position on each lap.
+    // Followers are chosen from the brokers after the leader in the ring. Each time the leaders
+    // have gone around the ring (a lap), the search starts one position later.
     let others = ring.len() - 1;
     let shift = if others == 0 { 0 } else { (lap % others as u64) as usize };
     let slot = |n: usize| ring[(leader + 1 + (shift + n) % others) % ring.len()];

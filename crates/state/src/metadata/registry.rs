@@ -112,9 +112,11 @@ impl Machine {
         Ok(BrokerId(id))
     }
 
-    /// Gives a broker its next incarnation. A retry with the same token gets the same incarnation.
+    /// Admits a broker with an empty data directory under its next incarnation number, which makes
+    /// it a new Raft node. A retry with the same token gets the same number.
     pub(super) fn renew(&mut self, id: BrokerId, token: u128, changes: &mut Vec<Change>) -> Reply {
-        // Zero is reserved for brokers that have never requested an incarnation.
+        // A token of zero is reserved: it marks the initial brokers, which never sent a join
+        // request.
         if token == 0 {
             let message = "the idempotency token of a join request must not be zero";
             return Err(Rejection::new(ErrorCode::InvalidRequest, message));
@@ -143,7 +145,7 @@ impl Machine {
         changes.push(Change::Broker(id));
         changes.extend(self.hosted_by(id).map(|(group, _)| Change::Partition(group)));
         // The broker's old disk is gone, and with it any replicas that it still had to delete. Stop
-        // waiting for the old incarnation's reports.
+        // waiting for it to report those deletions.
         self.forget_left(|node| node.broker == id && node.incarnation != incarnation);
         self.forget_deleted(
             |node, _| node.broker == id && node.incarnation != incarnation,

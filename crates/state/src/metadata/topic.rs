@@ -81,7 +81,7 @@ pub struct Leader {
     pub node: NodeId,
 }
 
-/// A node that has been dropped from a partition's target but may still have a replica.
+/// A node that a partition is no longer assigned to, but that may still have a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leaving {
     /// The node.
@@ -94,9 +94,10 @@ pub struct Leaving {
 /// A partition's target assignment, and the last reported state of its Raft group.
 ///
 /// Invariants:
-/// - The current incarnation of a target broker is never in `leaving`.
-/// - Every node that may have a replica is in `voters`, in the target or in `leaving`.
-/// - A released node stays released until it reports that its replica is deleted.
+/// - A node that the partition is assigned to (`replicas`) is never in `leaving`.
+/// - Every node that may have a replica is in `voters`, `replicas` or `leaving`.
+/// - A node that was told to delete its replica (released) stays released until it reports the
+///   deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// Whether the partition has had a leader.
@@ -109,8 +110,8 @@ pub struct Partition {
     /// The position of the reported membership in the partition's log. `None` for the initial
     /// voters.
     pub voters_at: Option<LogPosition>,
-    /// Counts the changes to the target. A report releases nodes only if it names the current
-    /// revision.
+    /// Counts the changes to `replicas`. Removed nodes may delete their data only after the leader
+    /// has reported its voters for the current count.
     pub revision: u32,
     /// The nodes whose replicas are to be removed, in ascending order.
     pub leaving: Vec<Leaving>,
@@ -127,14 +128,15 @@ impl Partition {
         self.state == PartitionState::Creating
     }
 
-    /// Whether the node is leaving but has not been released, so that the Raft group may still need
-    /// it.
+    /// Whether the partition is moving off the node, but its Raft group may still need the node for
+    /// a quorum.
     #[must_use]
     pub fn may_need(&self, node: NodeId) -> bool {
         self.leaving.iter().any(|leaving| leaving.node == node && !leaving.released)
     }
 
-    /// The brokers that are in the target, are voters, or are leaving but not yet released.
+    /// The brokers that the partition is assigned to, that are its voters, or that it is moving off
+    /// but may still need.
     #[must_use]
     pub fn brokers(&self) -> BTreeSet<BrokerId> {
         let voters = self.voters.iter().map(|node| node.broker);
@@ -149,7 +151,7 @@ impl Partition {
         self.voters.iter().filter(|node| counts(node)).count() > self.voters.len() / 2
     }
 
-    /// Whether the node has been released and must delete its replica.
+    /// Whether the partition has finished moving off the node, which must now delete its replica.
     #[must_use]
     pub fn has_released(&self, node: NodeId) -> bool {
         self.leaving.iter().any(|leaving| leaving.node == node && leaving.released)

@@ -146,8 +146,8 @@ impl Machine {
             return Ok(Outcome::TopicDeleted);
         }
         topic.state = TopicState::Deleting;
-        // Wait for every node that may have data. Skip earlier incarnations, which have lost their
-        // disk and will never report.
+        // Wait for every node that may have data. Skip nodes whose broker has since been removed or
+        // rejoined with an empty disk, because they will never report.
         let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
         for partition in &topic.partitions {
             nodes.extend(&partition.voters);

@@ -24,7 +24,7 @@ pub enum Command {
         /// The new log start offset. It is clamped to `log_start..=high_watermark` when applied.
         to: Offset,
     },
-    /// Advances the compaction goal.
+    /// Advances the offsets up to which every replica compacts its log and removes tombstones.
     Compact(Goal),
 }
 

@@ -1,4 +1,5 @@
-//! The replicated compaction goal of a partition.
+//! A partition's compaction goal: the replicated offsets up to which its replicas compact their
+//! logs and remove tombstones.
 //!
 //! The leader advances the goal, and each replica compacts its own log up to it in the background.
 //!
@@ -62,8 +63,8 @@ pub struct Closed {
 }
 
 impl Compaction {
-    /// The new compaction goal, if compaction is due at `now`. `closed` lists the closed segments,
-    /// oldest first.
+    /// The new offset to compact up to, if compaction is due at `now`. `closed` lists the closed
+    /// segments, oldest first.
     #[must_use]
     pub fn due(
         &self,
@@ -72,8 +73,8 @@ impl Compaction {
         closed: &[Closed],
     ) -> Option<Offset> {
         let settled = before(now, policy.lag_min);
-        // With no minimum lag, ignore the times. If a leader's clock once jumped ahead, append
-        // times stay in the future for long and would block compaction.
+        // With no minimum compaction lag, ignore the append times. If a leader's clock once jumped
+        // ahead, they stay in the future for a long time and would block compaction.
         let is_settled =
             |segment: &&Closed| policy.lag_min.is_zero() || segment.append_time <= settled;
         let count = closed.iter().take_while(is_settled).count();
@@ -142,7 +143,8 @@ pub struct Goal {
     pub to: Offset,
     /// All replicas have compacted up to this offset.
     pub mature_to: Offset,
-    /// Remove the tombstones in the mature range, if that range ends at or before this offset.
+    /// Remove the tombstones in the range that all replicas have compacted
+    /// ([`Compaction::mature`]), if that range ends at or before this offset.
     pub tombstones_to: Offset,
 }
 

@@ -14,8 +14,8 @@ pub struct Ticket(pub u64);
 /// The sequencer's decision about an offered batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// The batch is accepted. It goes at the end of the entry that the next
-    /// [`Sequencer::seal`](super::Sequencer::seal) closes.
+    /// The batch is accepted. It is added to the log entry being built, which the next
+    /// [`Sequencer::seal`](super::Sequencer::seal) completes.
     Append {
         /// Identifies the batch in the later [`BatchResult`].
         ticket: Ticket,
@@ -40,21 +40,23 @@ pub enum Decision {
     Reject(ErrorCode),
 }
 
-/// A closed entry, ready to be proposed.
+/// A completed log entry of batches, ready to be proposed to Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sealed {
     /// The entry's sequence number within the term, to be stored in the entry.
     pub ordinal: u64,
     /// The append time to store in the entry.
     pub append_time: Timestamp,
-    /// The number of batches in the entry: all those accepted since the last seal.
+    /// The number of batches in the entry: all those accepted since the previous entry was
+    /// completed.
     pub batches: usize,
 }
 
 /// The result of proposing an entry to Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settlement {
-    /// The entry was committed and applied, as [`Outcome::Appended`] or [`Outcome::Void`].
+    /// The entry was committed and applied. Its batches were either appended
+    /// ([`Outcome::Appended`]), or skipped because the entry was out of order ([`Outcome::Void`]).
     Applied(Outcome),
     /// Raft rejected the proposal. The entry is not in the log and never will be.
     Refused,
@@ -72,14 +74,15 @@ pub enum BatchOutcome {
         /// When the batch was appended.
         append_time: Timestamp,
     },
-    /// The batch was not written. Offer it again after the restart, in ticket order, or tell the
-    /// producer to retry.
+    /// The batch was not written. Offer it again once the sequencer has restarted, in the original
+    /// order, or tell the producer to retry.
     Again,
     /// The batch may have been written. An idempotent producer finds out by retrying.
     Unknown,
 }
 
-/// The result for one ticket. It also applies to any retries that wait on that ticket.
+/// The result of one accepted batch. It also applies to any retries of that batch that arrived
+/// while it was in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchResult {
     /// The batch's ticket.
@@ -93,9 +96,11 @@ pub struct BatchResult {
 pub enum State {
     /// The sequencer accepts batches.
     Running,
-    /// The sequencer accepts no batches, and is waiting for its entries in flight to settle.
+    /// The sequencer accepts no batches, and is waiting for the results of the entries that it has
+    /// proposed to Raft.
     Draining,
-    /// All entries have settled. Call [`Sequencer::restart`](super::Sequencer::restart) to resume.
+    /// Every proposed entry has a result. Call [`Sequencer::restart`](super::Sequencer::restart) to
+    /// resume.
     Drained,
     /// The sequencer has stopped permanently. The next term gets a new one.
     Ended,
@@ -111,11 +116,13 @@ pub enum StartError {
         /// The last applied entry.
         applied: Option<LogPosition>,
     },
-    /// An entry that was settled as [`Settlement::Refused`] was applied after all.
+    /// An entry that Raft was reported to have rejected ([`Settlement::Refused`]) was applied after
+    /// all.
     OtherOrdinal {
-        /// The next ordinal according to the settled entries.
+        /// The sequence number of the term's next entry, according to the results reported to the
+        /// sequencer.
         expected: u64,
-        /// The next ordinal according to the state machine.
+        /// The sequence number of the term's next entry, according to the state machine.
         applied: u64,
     },
     /// The sequencer is not in [`State::Drained`], for example because entries are still in flight.

@@ -15,13 +15,13 @@ pub enum Event<'a> {
     Membership,
     /// One or more record batches, stamped with their offsets.
     Records {
-        /// The entry's sequence number within its term, from 0. Void entries don't advance the
-        /// sequence.
+        /// The entry's sequence number within its term, from 0. An entry whose number is not the
+        /// next one is skipped (see `void`) and doesn't advance the sequence.
         ordinal: u64,
         /// The offset of the entry's first record: the high watermark before it.
         base_offset: Offset,
-        /// Whether the entry had an unexpected ordinal when it was appended. A void entry takes no
-        /// offsets and has no effect.
+        /// Whether the entry is skipped because its `ordinal` was out of order when it was
+        /// appended. A skipped entry takes no offsets and has no effect.
         void: bool,
         /// The entry's effective append time.
         append_time: Timestamp,
@@ -49,7 +49,8 @@ pub enum Outcome {
         /// The effective append time.
         append_time: Timestamp,
     },
-    /// The entry had an unexpected ordinal and no effect. Its batches must be offered again.
+    /// The entry was skipped because an entry that the leader proposed before it is missing from
+    /// the log. Its batches must be offered again.
     Void,
     /// A trim command was applied.
     Trimmed {

@@ -14,7 +14,8 @@ use crate::DecodeError;
 /// - `log_start <= high_watermark`, and neither decreases.
 /// - `high_watermark` is the number of offsets taken by the applied entries.
 /// - Entries are applied exactly once, in index order, and terms never decrease.
-/// - Within a term, the record entries that are not void have the ordinals 0, 1, 2, …
+/// - Within a term, the record entries that take effect have the sequence numbers (ordinals) 0, 1,
+///   2, …
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {
     pub(super) applied: Option<LogPosition>,
@@ -56,9 +57,9 @@ impl Machine {
     /// Applies the committed entry at `position`.
     ///
     /// # Panics
-    /// If the entry doesn't directly follow the last applied entry, or its base offset or ordinal
-    /// is not the expected one. The log and the state machine then disagree, and continuing would
-    /// corrupt the partition.
+    /// If the entry doesn't directly follow the last applied entry, or its base offset or its
+    /// sequence number within the term is not the expected one. The log and the state machine then
+    /// disagree, and continuing would corrupt the partition.
     pub fn apply(&mut self, position: LogPosition, event: Event<'_>) -> Outcome {
         self.advance(position);
         let log_start = self.log_start;
@@ -118,7 +119,7 @@ impl Machine {
         self.append_time
     }
 
-    /// The ordinal expected of the next record entry in the current term.
+    /// The sequence number that the next record entry of the current term must have to take effect.
     #[must_use]
     pub const fn ordinal_next(&self) -> u64 {
         self.ordinal_next
@@ -145,7 +146,7 @@ impl Machine {
         self.epochs.starts().first().map(|(_, first)| *first)
     }
 
-    /// The compaction goal.
+    /// The offsets up to which the replicas should compact their logs and remove tombstones.
     #[must_use]
     pub const fn compaction(&self) -> Compaction {
         self.compaction

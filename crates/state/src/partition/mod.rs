@@ -3,8 +3,8 @@
 //! Each partition is a Raft group, and its Raft log is also its record log. [`Machine`] runs on
 //! every replica and applies the committed entries. It doesn't store records. It tracks what
 //! follows from them: the log start offset, the high watermark, the leader epochs, the idempotent
-//! producers and the compaction goal. [`Sequencer`] runs only on the leader, and decides which
-//! batches enter the log.
+//! producers and how far the log should be compacted. [`Sequencer`] runs only on the leader, and
+//! decides which batches enter the log.
 //!
 //! # Offsets and leader epochs
 //!

@@ -118,7 +118,7 @@ impl Producer {
 /// The idempotent producers of a partition.
 ///
 /// The table depends only on the record entries. Every replica therefore has the same table, and so
-/// does the sequencer once those entries are settled.
+/// does the leader's sequencer once it has learned that those entries were applied.
 ///
 /// Invariants: there are at most `producers_max` producers, and `by_age` lists each of them once,
 /// under its last append time.

@@ -9,10 +9,11 @@
 //!    └──────────── settled: lost, or end ──────> Ended <──────────┘
 //! ```
 //!
-//! The Raft layer can reject one proposal and accept the next. The ordinals make that next entry
-//! void, so the log stays in order, but the overlay of batches in flight has assumed that both
-//! would commit. The sequencer therefore stops accepting batches, waits for its entries in flight
-//! to settle, clears the overlay, and restarts from the applied state.
+//! The Raft layer can reject one proposal and accept the next. Entries carry consecutive numbers
+//! (ordinals), so every replica skips that next entry (it is *void*) and the log stays in order.
+//! But the sequencer has checked later batches on the assumption that both entries would commit. It
+//! therefore stops accepting batches, waits until each entry in flight has a result (*settles*),
+//! forgets the batches in flight, and restarts from the applied state.
 
 use std::collections::BTreeMap;
 
@@ -42,20 +43,25 @@ impl Pending {
     }
 }
 
-/// An entry in flight. If it settles before an earlier entry, its settlement waits here.
+/// An entry that was proposed to Raft. If its result arrives before that of an earlier entry, the
+/// result waits here.
 #[derive(Debug)]
 struct Entry {
     batches: Vec<Pending>,
     settlement: Option<Settlement>,
 }
 
-/// The only source of record entries for a partition during one term.
+/// Orders a partition's batches into log entries on the leader, and deduplicates them. It is the
+/// only source of record entries during one term.
 ///
 /// Invariants:
-/// - At most one sequencer has entries in flight in a term, and each entry is settled exactly once.
-/// - `producers` equals the state machine's table after the settled entries.
-/// - An entry takes effect only if all entries sealed before it did. The ordinals ensure this.
-/// - Results are returned in ticket order.
+/// - At most one sequencer has entries in flight in a term, and each entry's result is reported
+///   exactly once.
+/// - `producers` equals the state machine's producer table after the entries whose results are
+///   known.
+/// - An entry takes effect only if all entries proposed before it did, because entries are numbered
+///   consecutively and replicas skip one that is out of order.
+/// - Results are returned in the order in which the batches were accepted.
 #[derive(Debug)]
 pub struct Sequencer {
     term: Term,
@@ -114,13 +120,13 @@ impl Sequencer {
         self.state
     }
 
-    /// How many entries are sealed and not settled.
+    /// How many entries were handed out for proposing to Raft and have no result yet.
     #[must_use]
     pub fn entries_in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// How many batches wait for the next seal.
+    /// How many accepted batches are waiting to be put into the next entry.
     #[must_use]
     pub fn batches_open(&self) -> usize {
         self.open.len()
@@ -149,7 +155,8 @@ impl Sequencer {
         self.overlay.newest(producer).or_else(applied)
     }
 
-    /// Closes the open entry. Returns `None` if it is empty or the sequencer is not running.
+    /// Completes a log entry from the batches accepted since the last call. Returns `None` if there
+    /// are none or the sequencer is not running.
     ///
     /// The caller must propose the entries in order, and report each result to
     /// [`Sequencer::settled`].
@@ -166,8 +173,9 @@ impl Sequencer {
         Some(sealed)
     }
 
-    /// Records the result of a sealed entry. Entries can settle in any order. Returns the batch
-    /// results that are now ready, in ticket order.
+    /// Records the result of the proposed entry with the number `ordinal`. Results can arrive in
+    /// any order. Returns the batch results that are now ready, in the order in which the batches
+    /// were accepted.
     ///
     /// # Panics
     /// If the entry is not in flight, or if it took effect although an earlier one did not. Either
@@ -187,14 +195,15 @@ impl Sequencer {
         self.take_results()
     }
 
-    /// Stops accepting batches, for example before a leadership transfer. Sealed entries settle as
-    /// usual, and unsealed batches get [`BatchOutcome::Again`].
+    /// Stops accepting batches, for example before a leadership transfer. Entries that were already
+    /// proposed get their results as usual, and batches not yet in an entry get
+    /// [`BatchOutcome::Again`].
     pub fn halt(&mut self) -> Vec<BatchResult> {
         self.drain();
         self.take_results()
     }
 
-    /// Ends the sequencer immediately. The batches of unsettled entries get
+    /// Ends the sequencer immediately. The batches of proposed entries that have no result yet get
     /// [`BatchOutcome::Unknown`].
     pub fn end(&mut self) -> Vec<BatchResult> {
         self.state = State::Ended;
@@ -204,7 +213,8 @@ impl Sequencer {
         self.take_results()
     }
 
-    /// Restarts a drained sequencer from the applied state.
+    /// Resumes accepting batches, starting from the applied state. Every proposed entry must have
+    /// its result by now ([`State::Drained`]).
     ///
     /// # Errors
     /// If the sequencer is not drained. Also if `machine` has moved to another term or applied
@@ -311,8 +321,9 @@ impl Sequencer {
         }
     }
 
-    /// Returns the results of the leading settled entries. If the sequencer has stopped and nothing
-    /// is in flight, also returns the unsealed batches for a retry.
+    /// Returns the batch results of the oldest entries in flight, up to the first entry that has no
+    /// result. If the sequencer has stopped and nothing is in flight, also returns the batches that
+    /// were never proposed, for a retry.
     fn take_results(&mut self) -> Vec<BatchResult> {
         let mut results = Vec::new();
         while let Some(first) = self.in_flight.first_entry() {
@@ -357,7 +368,8 @@ impl Sequencer {
         }
     }
 
-    /// Moves the batches of an applied entry from the overlay to the producer table.
+    /// Moves the batches of an applied entry from the set of batches in flight to the producer
+    /// table.
     fn record_applied(
         &mut self,
         ordinal: u64,
@@ -366,7 +378,8 @@ impl Sequencer {
         append_time: Timestamp,
     ) {
         assert_eq!(batches.len(), base_offsets.len(), "entry {ordinal} has one offset per batch");
-        // After a lost entry, the number of applied entries is unknown, so skip the check.
+        // Once the sequencer has ended, an earlier entry may have been applied without its
+        // knowledge, so skip the check.
         if self.state != State::Ended {
             assert_eq!(ordinal, self.ordinals_applied, "entries take effect in ordinal order");
         }

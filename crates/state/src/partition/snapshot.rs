@@ -25,7 +25,7 @@ use crate::codec::{Reader, Writer};
 /// The newest snapshot version that this build reads and writes.
 pub const VERSION: u8 = 2;
 
-/// The version written for a partition that has never had a compaction goal.
+/// The version written for a partition that has never been told to compact.
 const VERSION_WITHOUT_COMPACTION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {

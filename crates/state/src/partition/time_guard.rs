@@ -11,11 +11,12 @@ pub const CLOCK_STEP_MS_MAX: i64 = 60 * 60 * 1_000;
 
 /// The leader's clock has advanced too far since the last retention check to be trusted.
 ///
-/// Each failed check advances the reference time by [`CLOCK_STEP_MS_MAX`], or by a thousandth of
-/// the gap if that is more. If the clock is right, retention therefore resumes by itself.
+/// The check compares the clock with a reference time, the last reading that it trusted. Each
+/// failed check advances that time by [`CLOCK_STEP_MS_MAX`], or by a thousandth of the gap if that
+/// is more. If the clock is right, retention therefore resumes by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockJump {
-    /// How far the clock is ahead of the reference time.
+    /// How far the clock is ahead of the last trusted time.
     pub ahead_ms: i64,
 }
 

@@ -22,7 +22,8 @@ const LAG_ENTRIES_MAX: u64 = 10_000;
 /// How many partitions are checked before yielding to other tasks.
 const PARTITIONS_PER_YIELD: u32 = 256;
 
-/// One-way links that the summary names. The response lists all of them.
+/// The maximum number of one-way links (broker A cannot connect to B, although B can connect to A)
+/// that the summary text names. The response lists all of them.
 const SUMMARY_LINKS_MAX: usize = 4;
 
 /// The partitions that have one kind of problem: the total, and the names of the first few.
@@ -144,7 +145,8 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
     }
 }
 
-/// The part of the summary that names broken directions. It is empty if there are none.
+/// The part of the summary that says which brokers cannot connect to which. It is empty if all
+/// connections work.
 fn summarize_links(links: &[OneWayLink]) -> String {
     let describe = |OneWayLink { from_broker_id, to_broker_id }: &OneWayLink| {
         format!("; broker {from_broker_id} cannot connect to broker {to_broker_id}")

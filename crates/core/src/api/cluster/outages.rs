@@ -17,8 +17,8 @@ use crate::cluster::Cluster;
 use crate::controller::down_brokers::DownBrokers;
 use crate::controller::drainer::eligible_brokers;
 
-/// How long to wait for the controller. It is short because health checks must also work without
-/// one.
+/// How long to wait for the controller's response. It is short because health checks must also work
+/// when the cluster has no controller.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Session {

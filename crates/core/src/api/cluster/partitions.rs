@@ -1,5 +1,5 @@
-//! Operates on the Raft group of a partition: transfers its leadership, describes it, and scrubs a
-//! replica.
+//! Operates on the Raft group of a partition: transfers its leadership, describes it, and verifies
+//! the checksums of a replica (a scrub).
 
 use tidelog_proto::v1::describe_partition_raft_result::Result as RaftResult;
 use tidelog_proto::v1::transfer_leader_result::Result as Moved;

@@ -20,8 +20,8 @@ use crate::cluster::Cluster;
 use crate::controller::drainer::eligible_brokers;
 use crate::limits;
 
-/// How long another broker may take to list its replicas. After that, the plan ignores the sizes on
-/// that broker.
+/// How long another broker may take to list its replicas. If it takes longer, the rebalance is
+/// planned without that broker's replica sizes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
 type Bytes = BTreeMap<RaftGroupId, u64>;

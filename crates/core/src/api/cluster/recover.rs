@@ -65,8 +65,8 @@ impl Session {
                     "unsafe recovery started"
                 );
                 let done = fence_and_recover(&cluster, groups, &lost, deadline).await;
-                // Lift the fence on the other brokers. If this fails, the fence expires at the
-                // deadline.
+                // Release the recovery lock that the other brokers granted to this one. If this
+                // request fails, the lock expires at the deadline.
                 drop(survey(&cluster, &lost, Some(Duration::ZERO), &[]).await);
                 done?
             }
@@ -99,7 +99,8 @@ fn check_reachable(
     Ok(())
 }
 
-/// Fences the lost brokers on every surviving broker, and only then recovers the Raft groups.
+/// Makes every surviving broker permanently refuse traffic from the lost brokers (fence them), and
+/// only then recovers the Raft groups. A lost broker that returns cannot then interfere.
 async fn fence_and_recover(
     cluster: &Cluster,
     groups: Vec<RaftGroupId>,
@@ -210,7 +211,9 @@ fn groups(
     Ok(found?.into_iter().collect())
 }
 
-/// Asks every surviving broker for the log positions of its replicas.
+/// Asks every surviving broker for the log positions of its replicas of `groups`. If `fence` is
+/// set, each broker also permanently refuses traffic from the `lost` brokers, and lets no other
+/// broker run a recovery for that long. A zero duration releases that lock.
 async fn survey(
     cluster: &Cluster,
     lost: &BTreeSet<NodeId>,

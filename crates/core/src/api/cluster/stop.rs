@@ -22,7 +22,7 @@ use crate::limits;
 /// arrived.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often the followers' progress is checked during that time.
+/// How often a leader checks its followers' progress until `REPLICATION_TIMEOUT` passes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long another broker may take to check the Raft groups that it leads.
@@ -33,7 +33,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 struct StopCheck {
     /// The Raft groups whose leader has responded.
     led: BTreeSet<RaftGroupId>,
-    /// The Raft groups that need the broker, with the reason.
+    /// The Raft groups that would lose their majority if the broker stopped, with the reason.
     risks: BTreeMap<RaftGroupId, String>,
 }
 
@@ -181,9 +181,9 @@ fn status(cluster: &Cluster, group: RaftGroupId) -> Option<RaftStatus> {
     cluster.hosted.find(group)?.raft_status()
 }
 
-/// The reason, if any, why a Raft group would lose its majority without `broker`. A follower counts
-/// only if it has responded since the request arrived, `asked` ago: one that just crashed still
-/// looks caught up.
+/// The reason, if any, why a Raft group would lose its majority without `broker`. `asked` is the
+/// time since the `CanStop` request arrived. A follower counts only if it has responded within that
+/// time, because a follower that just crashed still looks caught up.
 fn risk(
     status: &RaftStatus,
     me: NodeId,

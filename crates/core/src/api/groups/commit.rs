@@ -144,8 +144,10 @@ impl Call for SeekGroupRequest {
     }
 }
 
-/// Stores the start offsets of new partitions that a seek in their topic leaves out. The seek
-/// renews the commit times that tell new partitions from old ones.
+/// Before a seek, stores start offsets for the recently added partitions of its topics that the
+/// seek does not name. A partition counts as new if it was created after the group's last commit to
+/// the topic. The seek is such a commit, so afterwards these partitions would look old and their
+/// first records could be skipped.
 async fn start_other_new_partitions(
     session: &Session,
     led: &LocalCoordinator,

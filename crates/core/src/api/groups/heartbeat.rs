@@ -33,7 +33,8 @@ const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// How long a member may take to release revoked partitions, unless it sets its own timeout.
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
-/// How long a new subscription waits for the latest metadata. It fits into the shortest heartbeat.
+/// How long a join with a new subscription waits for the latest metadata. It is short enough not to
+/// make a heartbeat time out, even with the smallest session timeout.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The bounds of the session timeout and the rebalance timeout.
@@ -237,7 +238,8 @@ pub(super) async fn prepare_join(
         session.core.sessions.mark_caught_up(id, term);
     } else if !is_subscribed {
         // With stale metadata, a partition that was created just before this subscription would
-        // later count as new. That only replays its few records, so the join goes on if this fails.
+        // later count as new, and the group would read it from its beginning. That only replays a
+        // few records, so the join continues if catching up fails.
         let deadline = Instant::now() + REFRESH_TIMEOUT;
         let _ = timeout_at(deadline, led.cluster.catch_up_in_memory(deadline)).await;
     }
@@ -374,7 +376,8 @@ impl Call for LeaveGroupRequest {
         group: &GroupName,
     ) -> Result<LeaveGroupResponse, Error> {
         let member = member_id(&self.member_id)?;
-        // The group forgets a topic's partition count when its last subscriber leaves.
+        // The group forgets a topic's partition count when its last subscriber leaves, so first
+        // store the start offsets of any partitions that were added to its topics.
         let started = new_partitions::start_added(led, group, &led.cluster.machine()).await;
         started.map_err(|err| command_error(led, group, err))?;
         let known = led.coordinator.group(group.as_str());

@@ -1,5 +1,6 @@
-//! Adds to the rows of the metadata view what only the responding broker knows: which brokers are
-//! alive, the current leaders, and addresses on the listener that received the call.
+//! Completes the stored descriptions of brokers and topics (see `cluster::view`) with what only the
+//! responding broker knows: which brokers are alive, the current leaders, and addresses on the
+//! listener that received the call.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +65,8 @@ pub(super) fn complete_topic(
     let id = topic.id.parse().unwrap_or(TopicId(0));
     for partition in &mut topic.partitions {
         let group = RaftGroupId::new(id, PartitionId(partition.partition));
-        // A local replica may know a newer leader than the view does, so take the higher epoch.
+        // A local replica may know a newer leader than the stored description names, so take the
+        // leader with the higher epoch.
         let known = cluster.leader_hint(group).into_iter().chain(partition.leader.take());
         let leader = known.max_by_key(|hint| hint.leader_epoch);
         partition.leader = leader.map(|hint| cluster.locate(hint, session.listener()));

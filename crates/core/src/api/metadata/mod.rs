@@ -1,4 +1,5 @@
-//! Describes the cluster and its topics from the metadata view.
+//! Describes the cluster and its topics from the metadata view, this broker's read-optimized copy
+//! of the cluster metadata.
 
 mod describe;
 pub(crate) mod layout;
@@ -94,7 +95,8 @@ impl Session {
         });
         let results = results.collect();
         let mut brokers = cluster.view.brokers().await.map_err(view_failed)?;
-        // A client needs the brokers to reach the leaders of a topic, and only then.
+        // Reveal the broker list only to a caller that may describe the cluster or one of the
+        // topics. Such a caller needs it to reach the partition leaders.
         let mut resources =
             request.topics.iter().map(|name| Resource::Topic(name)).chain([Resource::Cluster]);
         if !resources.any(|resource| self.may_describe(resource)) {

@@ -27,7 +27,8 @@ pub(super) struct Reserved {
     pub(super) replica: Arc<Replica>,
     /// The term in which this broker led when the batch arrived.
     pub(super) term: Term,
-    /// The batch's bytes in the partition's budget and in the broker's.
+    /// The memory reserved for the batch, from the partition's in-flight budget and from the
+    /// broker's.
     pub(super) memory: (Reservation, Reservation),
     pub(super) deadline: Instant,
     batch: Bytes,
@@ -51,7 +52,8 @@ impl Reserved {
             let (bytes, bytes_max) = (batch.len(), rules.batch_bytes_max);
             return Err(invalid_batch(BatchError::TooLarge { bytes, bytes_max }));
         }
-        // Validation reports a malformed header, after the checksum.
+        // Ignore a malformed header here. Validation reports it later, after it has verified the
+        // checksum.
         let codec = Info::read(&batch).map_or(Codec::None, |info| info.codec);
         require_feature_level(&cluster, codec)?;
         let core = &session.core;
@@ -88,8 +90,9 @@ impl Reserved {
         })
     }
 
-    /// Nearly all batches are small, and several of those are validated at once. The rare large one
-    /// starts again in the single slot that has memory for it.
+    /// Validates a compressed batch. Nearly all batches decompress to a small size, and several of
+    /// those are validated concurrently. A batch that turns out to be large is validated again with
+    /// the full size limit, one such batch at a time, to bound memory.
     async fn validate_compressed(&self, session: &Session) -> Result<Batch, Error> {
         let mut small = self.rules;
         small.decompressed_bytes_max = limits::SMALL_BATCH_BYTES_MAX;
@@ -121,7 +124,8 @@ impl Reserved {
         let slot = Arc::clone(slots).acquire_owned().await;
         let batch = self.batch.clone();
         let validated = session.core.env.blocking(move || {
-            // The work continues if its caller gives up, so the work holds the slot.
+            // This closure runs to its end even if the caller is cancelled, so the closure must
+            // hold the semaphore permit.
             let _slot = slot;
             batch::validate(batch, &rules)
         });

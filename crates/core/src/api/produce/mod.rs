@@ -161,7 +161,7 @@ struct QueuedBatch {
 
 /// Why a batch was not admitted.
 enum Rejected {
-    /// The error is final.
+    /// The producer gets this error as it is, without a metadata refresh.
     Because(Error),
     /// This broker does not know the topic, but another broker may have just created it.
     Unknown(Arc<Cluster>, Error),

@@ -21,7 +21,8 @@ use crate::limits;
 /// yet.
 #[derive(Debug, Default)]
 pub(super) struct Validations {
-    /// Never aborted: a batch could overtake an aborted predecessor.
+    /// One validation task per batch. They are never aborted, because a later batch could then be
+    /// queued ahead of an earlier one.
     tasks: FuturesUnordered<JoinHandle<()>>,
     /// Closes when the newest task has queued or rejected its batch.
     newest_done: Option<oneshot::Receiver<()>>,
@@ -62,7 +63,8 @@ impl Validations {
             let validated = reserved.validate(&session).await;
             // Wait even if the batch is invalid: the next task waits only for this one.
             if let Some(previous_done) = previous_done {
-                // The sender signals by being dropped.
+                // The previous task signals that it is done by dropping its sender, so an error is
+                // expected.
                 let _ = previous_done.await;
             }
             let queued =

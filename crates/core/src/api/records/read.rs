@@ -67,7 +67,8 @@ async fn fetch_remote(
     bounds: &FetchLimits,
     until: Instant,
 ) -> Result<Fetched, Error> {
-    // A long poll takes no permit while it waits, so that idle consumers do not block other calls.
+    // A long poll does not count against the limit of concurrent calls while it waits, so that idle
+    // consumers do not block other calls.
     let mut permit =
         if bounds.wait.is_zero() { Some(session.admit(Class::Records)?) } else { None };
     let mut request = request.clone();
@@ -81,8 +82,8 @@ async fn fetch_remote(
     let response = cluster.forward(leader, &request, until - Instant::now()).await;
     let response = response.map_err(|err| err.or_else(lost))?;
     if permit.is_none() && !response.records.is_empty() {
-        // Without a permit, drop the response: fetching it again is better than unbounded memory
-        // use.
+        // If the broker is at its limit of concurrent calls, drop the response: fetching it again
+        // is better than unbounded memory use.
         permit = Some(session.admit(Class::Records)?);
     }
     let bytes = response.encoded_len();
@@ -134,7 +135,8 @@ async fn fetch_local(
     // heartbeats for too long.
     let records_max = bounds.records;
     let decoded = move || {
-        // The work continues if the call is cancelled, so the work holds the permit.
+        // This closure runs to its end even if the call is cancelled, so the closure must hold the
+        // permit.
         let _decompress_permit = decompress_permit;
         decode(&read, start, records_max, bytes_max)
     };

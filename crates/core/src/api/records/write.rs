@@ -75,7 +75,8 @@ pub(crate) async fn produce(
     Ok(ProduceRecordsResponse { results })
 }
 
-/// The sequence of an idempotent request.
+/// Validates and returns the producer id, epoch and base sequence of a request. Returns `None` if
+/// the request is not idempotent.
 fn sequence(request: &ProduceRecordsRequest) -> Result<Option<Sequence>, Error> {
     let Some(sequence) = &request.sequence else { return Ok(None) };
     if request.partition.is_none() {

@@ -47,8 +47,9 @@ impl Session {
     ) -> Result<CreatedTopic, Error> {
         self.authorize(Operation::Create, Resource::Topic(&new.name))?;
         let name = new.name.clone();
-        // Catch up first. Once the controller responds, the other brokers have had time to connect,
-        // so `dead_brokers` is accurate and new replicas avoid only brokers that are really down.
+        // Catch up with the metadata first. By the time the controller responds, the other brokers
+        // have had time to connect to this one. `dead_brokers` is then accurate, and placement
+        // skips only brokers that are really down.
         cluster.catch_up(deadline).await?;
         let configs = format_changes(&config_changes(new.configs.clone()));
         let command = self.create_command(cluster, new)?;

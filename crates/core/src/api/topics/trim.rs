@@ -15,7 +15,7 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;
 
-/// Stands for the high watermark, as in Kafka's `DeleteRecords`.
+/// The `before_offset` that means "trim up to the high watermark", as in Kafka's `DeleteRecords`.
 const ALL: i64 = -1;
 
 impl Session {

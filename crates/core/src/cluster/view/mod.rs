@@ -78,7 +78,7 @@ impl View {
         Ok(view)
     }
 
-    /// Waits until the view includes the log entry at `index`.
+    /// Waits until this copy of the metadata includes the metadata log entry at `index`.
     pub(crate) async fn reach(&self, index: LogIndex) {
         let shows = |applied: &Option<LogPosition>| applied.is_some_and(|at| at.index >= index);
         // The writer stops only when the broker does, and then no response is needed.
@@ -246,8 +246,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the map to write to. That is the current map if it is at the state machine's log
-    /// entry. Otherwise it is a new empty map, which readers do not see until it is complete.
+    /// Returns the map to write to. That is the current map if it already reflects the last log
+    /// entry that `machine` applied. Otherwise it is a new empty map, which readers do not see
+    /// until it is complete.
     async fn begin(&mut self, machine: &Arc<Machine>) -> io::Result<Arc<dyn Map>> {
         let map = self.current_map();
         let held = self.view.env.blocking(move || last_entry(&*map)).await.and_then(|held| held);

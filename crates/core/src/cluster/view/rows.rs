@@ -1,4 +1,4 @@
-//! Converts the metadata state machine into rows of the view.
+//! Converts the metadata state machine into the key-value rows that describe and list calls read.
 
 use std::sync::Arc;
 

@@ -16,7 +16,8 @@ use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::limits;
 
-/// How long a lookup may take. It covers a leader election, and a join waits for it.
+/// How long looking up the partitions' first records may take. It is long enough for a leader
+/// election, but short because a joining member waits for the result.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause before partitions that did not respond are asked again.
@@ -33,7 +34,7 @@ pub(super) enum FirstRecord {
     Unknown,
 }
 
-/// The first record of each candidate, in order. Asks each leader once.
+/// Looks up the first record of each partition in `candidates`, in order. Asks each leader once.
 pub(super) async fn find(
     core: &Arc<Core>,
     cluster: &Arc<Cluster>,

@@ -1,10 +1,12 @@
-//! Starts partitions that are newer than a group's subscription at their beginning.
+//! Makes a consumer group read a partition from its beginning if the partition was created after
+//! the group subscribed.
 //!
-//! A member applies its start policy to a partition without a committed offset. With *latest*, that
-//! would skip everything written to a new partition before the member got it. The coordinator's
-//! leader therefore stores a start offset for each new partition *before* it proposes the command
-//! that assigns the partition. Members then find an ordinary committed offset, so the rule holds
-//! for every kind of client, and a leader that fails between the two commands loses nothing.
+//! In a partition without a committed offset, a member starts where its start policy says (Kafka's
+//! `auto.offset.reset`). With *latest*, that would skip everything written to a new partition
+//! before the member got it. The coordinator's leader therefore stores a start offset for each new
+//! partition *before* it proposes the command that assigns the partition. Members then find an
+//! ordinary committed offset, so the rule holds for every kind of client, and a leader that fails
+//! between the two commands loses nothing.
 //!
 //! The leader recognizes new partitions in two ways:
 //!
@@ -54,7 +56,8 @@ pub(crate) async fn start_added(
     store(led, name, starts.unwrap_or_default()).await
 }
 
-/// Stores the start offsets of those `candidates` that turn out to be new.
+/// Stores start offsets for those partitions in `candidates` that turn out to be newer than the
+/// group's subscription.
 pub(crate) async fn start_candidates(
     core: &Arc<Core>,
     led: &LocalCoordinator,
@@ -65,9 +68,9 @@ pub(crate) async fn start_candidates(
         return Ok(());
     }
     let (core, led, name) = (Arc::clone(core), led.clone(), name.clone());
-    // A member with a short session gives up on its heartbeat before the lookup gives up on an
-    // offline partition. The task outlives that call, so that the member's next attempt finds the
-    // work done.
+    // A member with a short session timeout may cancel its heartbeat while the lookup still waits
+    // for an offline partition. Use a task that outlives the call, so that the member's next
+    // attempt finds the offsets stored.
     let task = tokio::spawn(async move {
         let firsts = first_records::find_with_retries(&core, &led.cluster, &candidates).await;
         let starts = candidates.into_iter().zip(firsts);
@@ -77,7 +80,8 @@ pub(crate) async fn start_candidates(
     task.await.unwrap_or(Err(CommandError::Unknown))
 }
 
-/// The `candidates` that are new and already hold records. Stores nothing.
+/// The start offsets of those partitions in `candidates` that are newer than the group's
+/// subscription and already hold records. Stores nothing.
 pub(crate) async fn with_unread_records(
     core: &Arc<Core>,
     led: &LocalCoordinator,

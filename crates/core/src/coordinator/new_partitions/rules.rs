@@ -29,7 +29,9 @@ impl Candidate {
         RaftGroupId::new(self.start.topic, self.start.partition)
     }
 
-    /// The start offset to store, or `None` if the member's start policy applies.
+    /// The start offset to store, given the partition's first record. Returns `None` if the
+    /// partition is not new, so that the member's own start policy (earliest, latest or a time)
+    /// applies.
     pub(super) fn start(self, first: FirstRecord) -> Option<OffsetChange> {
         let offset = match first {
             FirstRecord::At(_, appended) if Some(appended) <= self.group_began_by => return None,
@@ -109,9 +111,9 @@ pub(super) fn command(name: &GroupName, group: &Group, offsets: Vec<OffsetChange
     if group.members().len() == 0 {
         return Command::Commit { group: name.clone(), committer: None, offsets };
     }
-    // Only members may commit in a group that has members, but a seek is allowed. The token depends
-    // on nothing but the input, so the machine applies two concurrent copies of this seek only
-    // once.
+    // In a group with members, only members may commit, but anyone may seek. The seek's idempotency
+    // token is a hash of the group epoch and the partitions, so the coordinator applies two
+    // concurrent copies of this seek only once.
     let mix = |token: u128, value: u128| (token ^ value).wrapping_mul(FNV_PRIME);
     let values = offsets.iter().flat_map(|start| [start.topic.0, start.partition.0.into()]);
     let token = values.fold(group.epoch().into(), mix);

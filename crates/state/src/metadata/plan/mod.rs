@@ -32,13 +32,13 @@ pub struct PlanInputs<'a> {
 /// A list of moves, and their effect on the brokers that can receive replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The new target of each partition that changes.
+    /// The new replica assignment of each partition that changes.
     pub moves: Vec<PartitionMove>,
     /// Each broker's load before and after the moves.
     pub loads: BTreeMap<BrokerId, (Load, Load)>,
 }
 
-/// A broker's load according to the partitions' targets.
+/// A broker's load according to the replica assignments, as if all moves had finished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// The number of replicas.

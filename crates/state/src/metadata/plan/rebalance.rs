@@ -114,7 +114,8 @@ impl Planner<'_> {
         let mut back: Vec<_> = self.movable(low, high).collect();
         back.sort_by_key(|at| (self.placements[*at].bytes, *at));
         let best = self.movable(high, low).filter_map(|large| {
-            // The ideal partner is smaller than the large partition by half of the gap.
+            // The swap evens out the two brokers exactly if the partition that moves back is
+            // smaller than the large one by half of the gap between them.
             let bytes = self.placements[large].bytes;
             let ideal = bytes.saturating_sub(gap / 2);
             let n = back.partition_point(|at| self.placements[*at].bytes < ideal);

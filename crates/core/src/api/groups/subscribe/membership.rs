@@ -27,7 +27,7 @@ pub(super) struct DueOffset {
     pub(super) name: PartitionKey,
     /// The commit is rejected if the topic was re-created with another id.
     pub(super) topic_id: String,
-    /// The epoch in which the partition was assigned.
+    /// The group epoch in which the partition was assigned to this member.
     pub(super) granted: u32,
     pub(super) offset: i64,
 }
@@ -50,7 +50,8 @@ pub(super) struct Membership {
     subscription: Subscription,
     revision: u64,
     epoch: u32,
-    /// The timeout that the coordinator confirmed. 0 until the first response, which is immediate.
+    /// The session timeout that the coordinator confirmed. It is 0 until the first heartbeat
+    /// response, which the coordinator sends without waiting.
     session_timeout_ms: u32,
 }
 

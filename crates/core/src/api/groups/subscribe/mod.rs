@@ -38,7 +38,7 @@ type Requests = BoxStream<'static, SubscribeRequest>;
 
 impl Session {
     /// Joins a consumer group on the caller's behalf, and streams the records of the assigned
-    /// partitions. The subscription ends with `requests`.
+    /// partitions. The subscription ends when the `requests` stream ends.
     ///
     /// # Errors
     /// If the request is invalid or unauthorized, or the member cannot join.
@@ -69,7 +69,8 @@ impl Session {
     }
 }
 
-/// Validates and authorizes the request, and returns its start policy.
+/// Validates and authorizes the request. Returns where to start in a partition that has no
+/// committed offset.
 fn check(session: &Session, open: &SubscribeOpen) -> Result<Spec, Error> {
     let group = group_name(&open.group_id)?;
     session.authorize(Operation::Read, Resource::Group(group.as_str()))?;

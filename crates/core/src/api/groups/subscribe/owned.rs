@@ -11,12 +11,12 @@ use super::puller::{ChunkMemory, Puller};
 /// A partition that is assigned to the subscription.
 #[derive(Debug)]
 pub(super) struct OwnedPartition {
-    /// The epoch in which the partition was assigned.
+    /// The group epoch in which the partition was assigned to this member.
     pub(super) granted: u32,
     /// The topic's id, which distinguishes a re-created topic of the same name.
     pub(super) topic_id: String,
     pub(super) puller: Puller,
-    /// Whether a chunk has been requested and has not arrived yet.
+    /// Whether `puller` was asked for the next chunk of records and has not delivered it yet.
     requested: bool,
     /// `None` while the start offset is being looked up.
     progress: Option<Progress>,
@@ -110,7 +110,8 @@ impl OwnedPartition {
         self.progress.as_ref().is_some_and(|progress| !progress.has_begun())
     }
 
-    /// Marks records as acknowledged, and returns how many of them were outstanding.
+    /// Marks records as acknowledged, and returns how many of them were awaiting an
+    /// acknowledgement.
     pub(super) fn acknowledge(&mut self, offsets: &[i64]) -> usize {
         self.progress.as_mut().map_or(0, |progress| progress.acknowledge(offsets))
     }
@@ -164,7 +165,8 @@ impl Progress {
             pending_end: start,
             sent_end: start,
             outstanding: BTreeSet::new(),
-            // Use `start - 1` so that `due` reports an uncommitted start offset.
+            // If the start offset is not committed yet, use `start - 1`, so that `due` reports it
+            // as the next offset to commit.
             committed: if committed { start } else { start - 1 },
         }
     }
@@ -206,7 +208,8 @@ impl Progress {
         (records, bytes)
     }
 
-    /// Marks records as acknowledged, and returns how many of them were outstanding.
+    /// Marks records as acknowledged, and returns how many of them were awaiting an
+    /// acknowledgement.
     fn acknowledge(&mut self, offsets: &[i64]) -> usize {
         offsets.iter().filter(|offset| self.outstanding.remove(offset)).count()
     }

@@ -31,14 +31,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The retry delay if the topic was deleted. The coordinator will soon revoke the partition.
 const DELETED_TOPIC_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The result of one read, which a puller sends to its subscriber.
+/// The result of one read, which a partition's reading task (`Puller`) sends to the subscription's
+/// main task.
 #[derive(Debug)]
 pub(super) struct Chunk {
     /// The topic and partition.
     pub(super) partition: PartitionKey,
-    /// The id of the puller that read the chunk.
+    /// The id of the reading task (`Puller`) that produced the chunk.
     pub(super) by: u64,
-    /// The data, or the error that stopped the puller.
+    /// The data, or the error that stopped the reading task.
     pub(super) read: Result<Read, Error>,
 }
 
@@ -58,7 +59,7 @@ pub(super) struct ChunkMemory {
     _permit: OwnedSemaphorePermit,
 }
 
-/// The partition that a puller reads, and where it starts.
+/// The partition that a reading task (`Puller`) reads, and where it starts.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) session: Session,
@@ -73,8 +74,9 @@ pub(super) struct Source {
 /// A handle to the task that reads a partition. Dropping it aborts the task.
 #[derive(Debug)]
 pub(super) struct Puller {
-    /// A unique id. The assignment epoch is not enough: a partition can return in the same epoch
-    /// and restart at another offset.
+    /// A unique id, by which the subscriber discards chunks from an earlier reading task of the
+    /// same partition. The assignment epoch would not do: a partition can be revoked and assigned
+    /// again in the same epoch, and then restart at another offset.
     pub(super) number: u64,
     /// Holds one permit for each requested chunk.
     wanted: Arc<Semaphore>,
@@ -172,7 +174,8 @@ impl Source {
             if let Some(reservation) = self.try_reserve(read.encoded_len()) {
                 return Ok((read, reservation));
             }
-            // Drop the records and read them again later, so that a waiting puller holds no memory.
+            // There is no room to buffer the records. Drop them and read them again once there is,
+            // so that this task holds no memory while it waits.
             drop(read);
             let mut reservation = self.reserve().await?;
             let read = self.read(next, reservation.memory.bytes(), 0).await?;

@@ -43,8 +43,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a closing stream waits for start offsets that are still being looked up.
 const FINAL_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The capacity of the channel from the pullers to the subscriber. Each puller queues at most one
-/// chunk.
+/// The capacity of the channel from the partitions' reading tasks to the subscription's main task.
+/// Each reading task queues at most one chunk of records.
 const CHUNKS_MAX: usize = 16;
 
 /// The maximum number of records in a response.
@@ -284,8 +284,8 @@ impl Subscriber {
                 // The partition has a new assignment epoch, so progress in the old one cannot be
                 // committed.
                 Some(_) => {}
-                // The offset was reset before the revocation, so the old progress must not be
-                // committed.
+                // The committed offset was reset (a seek) before the partition was revoked.
+                // Committing our older progress would undo the reset, so drop it.
                 None if revoking.get(&name).is_some_and(|grant| *grant != was.held.granted) => {}
                 None => {
                     self.leaving.insert(name, was);
@@ -435,7 +435,7 @@ impl Subscriber {
     }
 
     fn receive(&mut self, chunk: Chunk) -> Result<(), Error> {
-        // Discard chunks from the puller of an earlier assignment.
+        // Discard a chunk that was read for an earlier assignment of this partition.
         let is_of = |held: &&mut OwnedPartition| held.puller.number == chunk.by;
         if self.find(&chunk.partition).filter(is_of).is_none() {
             return Ok(());
