@@ -165,7 +165,7 @@ async fn damaged_votes_are_refused_with_what_to_do() {
     let end = timeout(PATIENCE, broker.wait()).await.expect("it gives up");
     let reason = end.unwrap_err().to_string();
     assert!(
-        reason.contains("votes.log is corrupt") && reason.ends_with("new incarnation"),
+        reason.contains("votes.log is corrupt") && reason.ends_with("with an empty one"),
         "{reason}"
     );
 }

@@ -104,5 +104,8 @@ fn task_failed(err: std::io::Error) -> Error {
 /// The error for a failed read of this broker's stored topic and broker descriptions (the metadata
 /// view), which indicates a disk failure or a bug.
 fn view_failed(err: std::io::Error) -> Error {
-    Error::new(ErrorCode::StorageError, format!("cannot read the metadata view: {err}"))
+    Error::new(
+        ErrorCode::StorageError,
+        format!("cannot read this broker's copy of the cluster metadata: {err}"),
+    )
 }

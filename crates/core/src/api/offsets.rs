@@ -36,7 +36,9 @@ pub(crate) async fn list(
 ) -> Result<ListOffsetsResponse, Error> {
     at_most(request.items.len(), limits::LIST_OFFSETS_ITEMS_MAX, "items")?;
     if request.unconfirmed && session.may_forward() {
-        return Err(invalid("only brokers may set `unconfirmed`"));
+        return Err(invalid(
+            "only brokers may set `unconfirmed`, which skips the leader's check with its quorum",
+        ));
     }
     let cluster = session.core.cluster()?;
     // Resolve concurrently, so that all unknown topics share one metadata refresh.

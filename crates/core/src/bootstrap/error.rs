@@ -68,7 +68,9 @@ pub enum RunError {
     Node(String),
     /// The file that records this broker's Raft votes is corrupt, so the broker could vote twice in
     /// a term if it continued.
-    #[error("{0}; move the data directory aside and rejoin the broker as a new incarnation")]
+    #[error(
+        "{0}; move the data directory aside and let the broker rejoin the cluster with an empty one"
+    )]
     Votes(String),
     /// The cluster rejected this broker.
     #[error("{0}")]

@@ -183,7 +183,11 @@ async fn token(env: &Environment, config: &Config) -> Result<u128, IdentityError
     let (disk, data) = (env.node.disk.clone(), config.data_dir.clone());
     let path = data.clone();
     let read = env.blocking(move || identity::joining(&*disk, &data, fresh)).await;
-    read.map_err(|source| IdentityError::Io { doing: "write the token in", path, source })?
+    read.map_err(|source| IdentityError::Io {
+        doing: "write the join request's token in",
+        path,
+        source,
+    })?
 }
 
 async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Responses {

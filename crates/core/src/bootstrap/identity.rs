@@ -64,8 +64,8 @@ pub enum IdentityError {
     /// The file is corrupt. The broker never guesses its identity, because it could then vote
     /// twice.
     #[error(
-        "{} is damaged: {reason}; restore the file, or empty the directory and rejoin the broker \
-         as a new incarnation", path.display()
+        "{} is damaged: {reason}; restore the file, or empty the directory and let the broker \
+         rejoin the cluster without its data", path.display()
     )]
     Damaged {
         /// The file.

@@ -90,9 +90,9 @@ pub(crate) async fn announce(
     // Once the broker receives metadata, `registry` keeps its registration up to date.
     while cluster.machine().broker(config.broker()).is_none() {
         match send_command(&config, &env, &command).await {
-            Ok(_) => debug!("registered through a seed"),
+            Ok(_) => debug!("registered this broker through a seed broker"),
             Err(CommandFailure::Retriable(err)) => {
-                debug!(err, "failed to register through a seed, retrying")
+                debug!(err, "failed to register this broker through a seed broker, retrying")
             }
             Err(CommandFailure::Refused(reason)) => {
                 return Err(format!("the cluster rejected this broker: {reason}"));

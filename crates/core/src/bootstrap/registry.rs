@@ -169,7 +169,7 @@ async fn form(
         None if begun.elapsed() < FEATURE_LEVELS_TIMEOUT => return Ok(()),
         None => {
             let level = handshake.levels().min;
-            warn!(%level, "an initial broker did not report its feature levels, using the lowest");
+            warn!(%level, "an initial broker did not report its feature levels, forming the cluster at the lowest level");
             level
         }
     };

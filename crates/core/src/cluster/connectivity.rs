@@ -59,7 +59,7 @@ fn log_links(cluster: &Cluster, known: &mut BTreeSet<(BrokerId, BrokerId)>) {
     }
     // The link may also have failed in the other direction, so don't claim that it works again.
     for (from, to) in known.difference(&current) {
-        info!(%from, %to, "link between brokers is no longer one-way");
+        info!(%from, %to, "connectivity between two brokers is no longer one-way: both directions now work, or both fail");
     }
     *known = current;
 }

@@ -89,7 +89,7 @@ use std::path::PathBuf;
 
 keys! {
     "broker_id": Option<u32> = broker_id in "1" to "2147483647";
-    "The broker's id, unique in the cluster. A second broker with the same id is rejected. With `seeds` you can omit it: the cluster then assigns an id that was never used, and the broker stores it in `data_dir`. In that case a broker whose disk is not mounted joins as a new broker."
+    "The broker's id, unique in the cluster. A second broker with the same id is rejected. With `seeds` you can omit it: the cluster then assigns an id that was never used, and the broker stores it in `data_dir`. Beware that a broker without a configured id joins as a new broker if it starts with an empty `data_dir`, for example because its disk is not mounted."
     "data_dir": PathBuf = data_dir, required;
     "The directory for all of this broker's data, relative to the working directory. The broker refuses to start on another broker's directory."
     "rack": Option<String> = rack;
@@ -121,7 +121,7 @@ keys! {
     "limits.partition_rate_max": ByteSize = limits.partition_rate_max in "0B" to "10GiB";
     "The maximum produce rate of one partition, in bytes per second, or 0 for no limit. Above it, acks are delayed by up to a second, and then producers are told to back off. Without a limit, a hot partition can delay acks for the others."
     "limits.bulk_write_bytes": ByteSize = limits.bulk_write_bytes in "0B" to "64GiB";
-    "The most bytes that a partition may have in flight to its replicas while other partitions on the broker receive small writes. 0 disables this throttle. A low value slows busy partitions, especially when replicas are far apart. A high value delays acks for the other partitions."
+    "The most bytes that a high-throughput partition may have in flight to its replicas while other partitions on the broker receive small, latency-sensitive writes. 0 disables this throttle. A low value slows busy partitions, especially when replicas are far apart. A high value delays acks for the other partitions."
     "limits.fetch_bytes": ByteSize = limits.fetch_bytes in "1MiB" to "64GiB";
     "The memory for batches that were read for consumers but not sent yet. When it runs low, fetch responses get smaller. A higher value uses more memory."
     "limits.receive_bytes": ByteSize = limits.receive_bytes in "1MiB" to "64GiB";
@@ -133,25 +133,25 @@ keys! {
     "limits.fetch_streams": u32 = limits.fetch_streams in "1" to "100000";
     "The maximum number of open fetch streams. Further streams fail with `RESOURCE_EXHAUSTED`. A higher value uses more memory."
     "raft.heartbeat": Span = raft.heartbeat in "10ms" to "1s";
-    "The interval between a leader's heartbeats in an active partition. A short interval costs CPU with many partitions. With a long one, an isolated leader keeps serving for more than 2 s, or a leader stops serving after one lost response."
+    "The interval between a leader's heartbeats in an active partition. A short interval costs CPU with many partitions. A leader stops serving when a majority of replicas has not responded for 2 s, so with a long interval a single lost heartbeat can interrupt service."
     "raft.election_min": Span = raft.election_min in "50ms" to "60s";
-    "The minimum election timeout. It applies to failures that the probes between brokers do not detect. If it is too short, a busy machine loses leaderships. If it is too long, failover is slow when a single replica fails."
+    "The minimum Raft election timeout. A dead broker is detected sooner, after `raft.probe_missed`, so this timeout matters when a leader replica fails while its broker stays up. If it is too short, an overloaded broker loses its leaderships. If it is too long, failover from such a replica is slow."
     "raft.election_max": Span = raft.election_max in "100ms" to "120s";
-    "The maximum election timeout. If it is too close to the minimum, candidates split the vote."
+    "The maximum Raft election timeout. If it is too close to `raft.election_min`, replicas start elections at the same time and split the vote."
     "raft.probe": Span = raft.probe in "10ms" to "10s";
-    "The interval between liveness probes of each other broker. A short interval costs CPU. A long one delays the detection of a dead broker."
+    "How often this broker pings every other broker to check that it is alive. A short interval costs CPU. A long one delays the detection of a dead broker."
     "raft.probe_missed": Span = raft.probe_missed in "50ms" to "60s";
-    "How long a broker may fail to answer probes before it is considered dead. If this is too short, a busy machine loses leaderships. If it is too long, failover from a frozen broker is slow."
+    "How long a broker may fail to answer the pings of `raft.probe` before it is considered dead. If this is too short, an overloaded broker loses its leaderships. If it is too long, failover from a frozen broker is slow."
     "raft.sleep_after": Span = raft.sleep_after in "0ms" to "1h";
-    "How long a partition must go without writes before it quiesces and stops sending heartbeats. `0ms` disables quiescing. If this is too short, occasional writes each wait an extra round trip. If it is too long, idle partitions cost CPU."
+    "How long a partition must go without writes before it goes idle and stops sending Raft heartbeats. `0ms` keeps heartbeats running. If this is too short, occasional writes each wait an extra round trip to wake the partition. If it is too long, idle partitions cost CPU."
     "storage.flush_threads": u32 = storage.flush_threads in "1" to "64";
-    "The number of threads that write and fsync logs. With too few, acks queue behind each other. Extra threads bring no gain."
+    "The number of threads that write and fsync logs. With too few, writes wait for a free thread, which delays acks. More threads than the disk can serve at once bring no gain."
     "storage.read_threads": u32 = storage.read_threads in "1" to "64";
     "The number of threads that read from disk. With too few, lagging consumers queue behind each other."
     "storage.read_rate_max": ByteSize = storage.read_rate_max in "0B" to "10GiB";
-    "The maximum rate at which all consumers together read data that is not in `storage.tail_cache`, in bytes per second, or 0 for no limit. If this is below the produce rate, lagging consumers never catch up. If it is too high, a replay delays acks."
+    "The maximum rate at which all consumers together read data that is not in `storage.tail_cache`, in bytes per second, or 0 for no limit. If this is below the produce rate, lagging consumers never catch up. If it is too high, a consumer that reads old data can saturate the disk and delay acks to producers."
     "storage.read_percent": u32 = storage.read_percent in "1" to "100";
-    "The percentage of time that fetch streams together may spend reading from disk while the broker receives small writes. 100 disables this throttle. Each stream may still read twice as fast as its partition grows. A low value slows replays, and a high one delays acks."
+    "The percentage of time that fetch streams together may spend reading from disk while the broker receives small, latency-sensitive writes. 100 disables this throttle. Each stream may still read twice as fast as its partition grows, so that it can catch up. A low value slows consumers that read old data, and a high one delays acks to producers."
     "storage.tail_cache": ByteSize = storage.tail_cache in "1MiB" to "64GiB";
     "The size of the in-memory cache of recent entries, across all partitions. If it is too small, consumers and followers read from disk. A higher value uses more memory."
     "storage.commands_segment": ByteSize = storage.commands_segment in "4KiB" to "1GiB";
@@ -161,17 +161,17 @@ keys! {
     "storage.clean_every": Span = storage.clean_every in "100ms" to "10m";
     "The interval between checks for segments that retention or trimming allows to be deleted. A short interval costs CPU, and a long one frees disk space late."
     "storage.spares_max": u32 = storage.spares_max in "0" to "1024";
-    "The most deleted segment files that a busy partition keeps for reuse. Each is kept for six intervals of `storage.clean_every`. 0 disables recycling, which suits copy-on-write file systems. A low value slows writes and syncs, and a high one uses more disk space."
+    "How many files of deleted segments a busy partition may keep to reuse for new segments, because overwriting a file is faster than growing one. An unused file is removed after six intervals of `storage.clean_every`. 0 disables reuse, which suits copy-on-write file systems. A low value slows writes and syncs, and a high one uses more disk space."
     "storage.scrub_every": Span = storage.scrub_every in "1s" to "365d";
-    "The period in which the scrubber rereads all data to detect corruption. A short period costs disk reads. With a long one, a second replica may become corrupt before the first is repaired."
+    "How often the broker rereads all its data in the background to detect corruption (scrubbing). A short period costs disk reads. With a long one, a second replica may become corrupt before the first is repaired."
     "storage.scrub_rate_max": ByteSize = storage.scrub_rate_max in "0B" to "10GiB";
-    "The maximum read rate of the scrubber, in bytes per second. 0 disables scrubbing, so corruption is detected only when the data is read."
+    "The maximum read rate of the background corruption check (scrubbing), in bytes per second. 0 disables the check, so corruption is detected only when the data is read."
     "storage.compact_rate_max": ByteSize = storage.compact_rate_max in "0B" to "10GiB";
     "The maximum read rate of log compaction, in bytes per second. 0 disables compaction. If the rate is too low, compacted topics keep many superseded records. If it is too high, producers and consumers see more latency."
     "storage.compact_keys": ByteSize = storage.compact_keys in "1MiB" to "16GiB";
-    "The memory for keys during log compaction, including overhead. A log whose keys do not fit is compacted in several passes. A higher value uses more memory."
+    "The memory for the table of record keys that log compaction builds, including overhead. A log whose keys do not fit is compacted in several passes. A higher value uses more memory."
     "replicas.move_rate_max": ByteSize = replicas.move_rate_max in "0B" to "10GiB";
-    "The maximum rate at which this broker sends data to new replicas, in bytes per second, or 0 for no limit. If this is below the produce rate, moves never finish. If it is too high, producers and consumers see more latency."
+    "The maximum rate at which this broker sends data to new replicas, in bytes per second, or 0 for no limit. If this is below the produce rate, new replicas never catch up and reassignments never finish. If it is too high, producers and consumers see more latency."
     "replicas.rebuild_after": Span = replicas.rebuild_after in "0ms" to "365d";
     "How long a broker may be down before its replicas are rebuilt on other brokers. `0ms` disables rebuilding. If this is too short, a slow restart moves all of the broker's replicas."
     "groups.coordinators": u32 = groups.coordinators in "1" to "1000";

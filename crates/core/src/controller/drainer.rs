@@ -100,8 +100,10 @@ async fn mark_draining(cluster: &Cluster, declared_lost: &BTreeSet<BrokerId>) {
             continue;
         }
         match cluster.propose(&command, Instant::now() + PROPOSE_TIMEOUT).await {
-            Ok(_) => info!(%broker, "started draining a lost broker"),
-            Err(err) => warn!(%err, %broker, "failed to start draining a lost broker, retrying"),
+            Ok(_) => info!(%broker, "started draining a broker that was declared permanently lost"),
+            Err(err) => {
+                warn!(%err, %broker, "failed to start draining a broker that was declared permanently lost, retrying")
+            }
         }
     }
 }

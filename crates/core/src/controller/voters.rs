@@ -84,7 +84,10 @@ async fn step(cluster: &Cluster, is_changing: bool) -> bool {
             let (voters, learners) = (format_ids(&target.voters), format_ids(&target.learners));
             debug!(%voters, %learners, "metadata membership change made progress");
         }
-        Ok(Ok(step)) => debug!(?step, "metadata membership change is waiting"),
+        Ok(Ok(step)) => debug!(
+            ?step,
+            "membership change of the metadata Raft group cannot take its next step yet"
+        ),
         Ok(Err(MemberError::NotLeader)) => return false,
         Ok(Err(err)) => warn!(%err, "metadata membership change failed, retrying"),
         Err(_) => warn!("metadata membership change timed out waiting for a quorum, retrying"),

@@ -143,7 +143,7 @@ fn rows() -> Vec<Row> {
         ),
         row("size of a fetch response", size(FETCH_RESPONSE_BYTES_MAX), "`INVALID_REQUEST`"),
         row(
-            "bytes that a fetch response may wait for",
+            "`min_bytes` of a fetch stream: the data to wait for before responding",
             size(FETCH_MIN_BYTES_MAX),
             "`INVALID_REQUEST`",
         ),
@@ -187,15 +187,15 @@ fn rows() -> Vec<Row> {
             "`MESSAGE_TOO_LARGE`",
         ),
         row(
-            "decompressed size of a batch that counts as small",
+            "decompressed size up to which several batches are validated at once",
             size(SMALL_BATCH_BYTES_MAX),
-            "it is validated as a large batch",
+            "larger batches are validated one at a time",
         ),
         keyed(
             "small compressed batches validated at once: half of the read threads, at least 2",
             validations_max(&Config::default()).to_string(),
             "storage.read_threads",
-            "they wait",
+            "the others wait for their turn",
         ),
         row(
             "batches of one produce stream that wait for validation",
@@ -215,7 +215,7 @@ fn rows() -> Vec<Row> {
         row(
             "`FetchRecords` calls and large produced batches that decompress at once",
             DECOMPRESSIONS_MAX.to_string(),
-            "they wait",
+            "the others wait for their turn",
         ),
         row(
             "concurrent `ProduceRecords` and `FetchRecords` calls",

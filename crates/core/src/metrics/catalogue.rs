@@ -73,7 +73,7 @@ families! {
         GROUP_LAG_RECORDS: Gauge "tidelog_group_lag_records" ["group", "topic"], "Retained records that the group has not committed, over all partitions with a committed offset. An upper bound for compacted topics.";
         GROUP_LAG_SECONDS: Gauge "tidelog_group_lag_seconds" ["group", "topic"], "Age of the oldest record that the group has not committed, across all partitions. 0 if the group has caught up.";
         GROUP_OVERRUN: Gauge "tidelog_group_partitions_overrun" ["group", "topic"], "Partitions in which records were deleted, by retention or a trim, before the group committed them.";
-        GROUP_PARTITIONS_UNKNOWN: Gauge "tidelog_group_partitions_unknown" [], "Partitions whose lag is unknown, because their leader did not respond or the limit on measured partitions was reached.";
+        GROUP_PARTITIONS_UNKNOWN: Gauge "tidelog_group_partitions_unknown" [], "Partitions whose consumer lag is unknown, because their leader did not respond or the limit on measured partitions was reached.";
     }
     "Partitions" {
         REPLICAS: Gauge "tidelog_replicas" [], "Replicas on this broker, including those of group coordinators.";
@@ -82,7 +82,7 @@ families! {
         UNDER_REPLICATED: Gauge "tidelog_partitions_under_replicated" [], "Partitions led by this broker that have an unreachable or lagging replica.";
         LEADERLESS: Gauge "tidelog_partitions_leaderless" [], "Replicas on this broker that know of no leader, or that lead without a quorum. Their partitions cannot be written or read.";
         LOG_BYTES: Gauge "tidelog_log_bytes" [], "Bytes of all replicas on disk.";
-        UNSHOWN: Gauge "tidelog_replicas_unshown" [], "Replicas omitted from the per-partition metrics because the limit was reached.";
+        UNSHOWN: Gauge "tidelog_replicas_unshown" [], "Replicas omitted from the per-partition metrics because the broker hosts more replicas than it reports on (docs/limits.md).";
         PARTITION_HIGH_WATERMARK: Gauge "tidelog_partition_high_watermark" ["topic", "partition"], "The offset after the last committed record, reported by the leader. Its rate is the produce rate in records.";
         PARTITION_LOG_START: Gauge "tidelog_partition_log_start" ["topic", "partition"], "The log start offset, reported by the leader.";
         PARTITION_EPOCH: Gauge "tidelog_partition_leader_epoch" ["topic", "partition"], "The leader epoch (Raft term), reported by the leader. It increases with each election.";
@@ -92,16 +92,16 @@ families! {
     }
     "Raft" {
         GROUPS: Gauge "tidelog_groups" [], "Raft groups open on this broker: one per replica, plus the metadata.";
-        GROUPS_ASLEEP: Gauge "tidelog_groups_asleep" [], "Raft groups on this broker that are quiesced because they are idle.";
+        GROUPS_ASLEEP: Gauge "tidelog_groups_asleep" [], "Raft groups on this broker that have stopped sending heartbeats because they are idle.";
         ELECTIONS_WON: Counter "tidelog_elections_won_total" [], "Elections won by replicas on this broker.";
         LEADER_CHANGES: Counter "tidelog_leader_changes_total" [], "Changes of leader or leader epoch seen by replicas on this broker.";
         HANDED_BACK: Counter "tidelog_leaderships_handed_back_total" [], "Automatic leadership transfers to a preferred or healthier replica.";
         CONTROLLER: Gauge "tidelog_controller" [], "1 if this broker is the metadata leader and has a quorum.";
     }
     "Disk" {
-        FDATASYNC_CALLS: Counter "tidelog_fdatasync_calls_total" [], "Calls of fdatasync for logs and votes.";
+        FDATASYNC_CALLS: Counter "tidelog_fdatasync_calls_total" [], "Calls of fdatasync for logs and for the file of Raft votes.";
         FDATASYNC_SECONDS: Histogram "tidelog_fdatasync_seconds" [], "Latency of file and directory syncs.";
-        SYNCED_BYTES: Counter "tidelog_synced_bytes_total" [], "Bytes made durable.";
+        SYNCED_BYTES: Counter "tidelog_synced_bytes_total" [], "Bytes that this broker has written and synced to disk.";
         DISK_FREE_BYTES: Gauge "tidelog_disk_free_bytes" [], "Free bytes on the disk of data_dir.";
         DISK_FREE_MIN_BYTES: Gauge "tidelog_disk_free_min_bytes" [], "The free space below which the broker rejects records: storage.free_min.";
         LOW_ON_SPACE: Gauge "tidelog_low_on_space" [], "1 while free disk space is below storage.free_min.";

@@ -162,8 +162,10 @@ async fn send(cluster: &Cluster, reports: Vec<LeaderReport>) {
     let count = reports.len();
     let command = Command::ReportLeaders { reports };
     match cluster.propose(&command, Instant::now() + REPORT_TIMEOUT).await {
-        Ok(_) => debug!(count, "reported leaderships"),
-        Err(err) => warn!(%err, count, "failed to report leaderships, retrying"),
+        Ok(_) => debug!(count, "reported new partition leaderships to the controller"),
+        Err(err) => {
+            warn!(%err, count, "failed to report new partition leaderships to the controller, retrying")
+        }
     }
 }
 

@@ -120,7 +120,7 @@ async fn step_all(cluster: &Cluster, due: Vec<PendingMove>) -> bool {
     }
     let command = Command::ReportMembers { reports };
     if let Err(err) = cluster.propose(&command, Instant::now() + REPORT_TIMEOUT).await {
-        warn!(%err, "failed to report finished partition moves, retrying");
+        warn!(%err, "failed to report finished partition moves to the controller, retrying");
     }
     has_moved
 }
@@ -153,11 +153,15 @@ async fn step(machine: &Machine, PendingMove { replica, term }: PendingMove) -> 
             info!(%name, "partition move changed the Raft membership");
             return Step::Changed;
         }
-        Ok(Ok(waiting)) => debug!(%name, ?waiting, "partition move is waiting"),
+        Ok(Ok(waiting)) => debug!(%name, ?waiting, "partition move cannot take its next step yet"),
         // The new leader continues the move.
         Ok(Err(MemberError::NotLeader)) => {}
-        Ok(Err(err)) => warn!(%name, %err, "partition move step failed, retrying"),
-        Err(_) => warn!(%name, "partition move step timed out waiting for a quorum, retrying"),
+        Ok(Err(err)) => {
+            warn!(%name, %err, "failed to change the Raft membership of a moving partition, retrying")
+        }
+        Err(_) => {
+            warn!(%name, "timed out waiting for a quorum to change the Raft membership of a moving partition, retrying")
+        }
     }
     Step::Waiting
 }

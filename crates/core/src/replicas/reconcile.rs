@@ -284,7 +284,7 @@ async fn leave(cluster: &Arc<Cluster>, groups: Vec<(RaftGroupId, LogIndex)>) -> 
     let report = Command::ReportLeft { node: cluster.me, groups: gone };
     let reported = cluster.propose(&report, Instant::now() + REPORT_TIMEOUT).await;
     if let Err(err) = &reported {
-        warn!(%err, "failed to report deleted replicas, retrying");
+        warn!(%err, "failed to report deleted replicas to the controller, retrying");
     }
     reported.is_ok() && all
 }
@@ -338,7 +338,7 @@ async fn delete(cluster: &Arc<Cluster>, machine: &Machine) -> bool {
     let report = Command::ReportDeleted { node: cluster.me, topics };
     let reported = cluster.propose(&report, Instant::now() + REPORT_TIMEOUT).await;
     if let Err(err) = &reported {
-        warn!(%err, "failed to report a topic deletion, retrying");
+        warn!(%err, "failed to report to the controller that a deleted topic's replicas are gone, retrying");
     }
     reported.is_ok() && failed.is_empty()
 }

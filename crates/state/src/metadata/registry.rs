@@ -133,7 +133,9 @@ impl Machine {
         let incarnation = incarnation.or_else(|| self.removed.get(&id).copied());
         let incarnation = incarnation.unwrap_or(Incarnation(0));
         let Some(incarnation) = incarnation.0.checked_add(1).map(Incarnation) else {
-            let message = format!("broker {id} has run out of incarnation numbers: use another id");
+            let message = format!(
+                "broker {id} has rejoined with an empty disk too many times: use another id"
+            );
             return Err(Rejection::new(ErrorCode::ResourceExhausted, message));
         };
         let empty =

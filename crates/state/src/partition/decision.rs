@@ -141,7 +141,7 @@ impl fmt::Display for StartError {
             Self::OtherOrdinal { expected, applied } => {
                 write!(
                     f,
-                    "the sequencer expects entry ordinal {expected}, but the log is at {applied}"
+                    "the leader expected {expected} applied record entries in its term, but found {applied}"
                 )
             }
             Self::NotDrained => f.write_str("only a drained sequencer can restart"),

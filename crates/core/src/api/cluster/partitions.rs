@@ -141,7 +141,7 @@ impl Session {
         let rate = Some(request.bytes_per_second).filter(|rate| *rate > 0).unwrap_or(u64::MAX);
         let report = cluster.node.scrub(group, rate).await;
         let report = report.ok_or_else(|| {
-            out("the replica was quarantined or removed during the scrub".to_owned())
+            out("the replica was taken offline or removed during its verification".to_owned())
         })?;
         let damaged = report.mended.len() + report.stepped_out.len() + report.left.len();
         let (topic, partition) = (requested.topic, requested.partition);

@@ -321,7 +321,11 @@ fn obstacle(
         }
         // Break ties by the lowest node id, so that two concurrent recoveries cannot both proceed.
         let is_ahead = (held.last, Reverse(*node)) > (here.last, Reverse(cluster.me));
-        let how = if held.last == here.last { "the same data and a lower id" } else { "more data" };
+        let how = if held.last == here.last {
+            "the same data and a lower id, which breaks the tie"
+        } else {
+            "more data"
+        };
         is_ahead.then(|| format!("broker {id} has {how}: recover from that broker"))
     })
 }

@@ -119,7 +119,7 @@ async fn check_remote(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> O
     let reply =
         cluster.forward(other, &CanStopRequest { broker_id: broker.0 }, RESPONSE_TIMEOUT).await;
     let reply =
-        reply.inspect_err(|err| warn!(%other, %err, "cannot get a broker's stop check")).ok()?;
+        reply.inspect_err(|err| warn!(%other, %err, "cannot ask another broker whether its Raft groups would keep their majority")).ok()?;
     let group = |bytes: &bytes::Bytes| Some(RaftGroupId::from_bytes(bytes[..].try_into().ok()?));
     let machine = cluster.machine();
     let risk = |risk: StopRisk| {

@@ -41,7 +41,7 @@ pub(super) fn append_error(
                 }
                 _ if batch.producer_epoch < epoch => {
                     format!(
-                        "the epoch is fenced, expected epoch {} and sequence {next_sequence}",
+                        "the producer has since used a newer epoch, expected epoch {} and sequence {next_sequence}",
                         epoch.0
                     )
                 }

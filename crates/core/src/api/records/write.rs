@@ -80,7 +80,9 @@ pub(crate) async fn produce(
 fn sequence(request: &ProduceRecordsRequest) -> Result<Option<Sequence>, Error> {
     let Some(sequence) = &request.sequence else { return Ok(None) };
     if request.partition.is_none() {
-        return Err(invalid("sequence requires partition: sequences are counted per partition"));
+        return Err(invalid(
+            "a request that sets `sequence` must also set `partition`: sequence numbers are counted per partition",
+        ));
     }
     let producer = sequence.producer.and_then(|producer| producer.parts());
     let (id, epoch) = producer
@@ -173,7 +175,7 @@ async fn forward(
             Written::Error(error) => Err(error),
         })
     };
-    written.unwrap_or_else(|| Err(outcome_unknown("the response is empty".to_owned())))
+    written.unwrap_or_else(|| Err(outcome_unknown("its response has no result".to_owned())))
 }
 
 fn outcome_unknown(reason: String) -> Error {

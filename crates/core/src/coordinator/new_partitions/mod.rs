@@ -121,7 +121,7 @@ pub(super) async fn store(
         }
         for starts in chunk.chunk_by(|a, b| a.topic == b.topic) {
             let (topic, partitions) = (&starts[0].name, starts.len());
-            info!(group = %name, %topic, partitions, "new partitions start at their beginning");
+            info!(group = %name, %topic, partitions, "the consumer group will read newly created partitions from their beginning");
         }
     }
     Ok(())

@@ -481,7 +481,9 @@ impl Subscriber {
                 }
             }
             // The next commit includes these offsets again.
-            Err(err) => debug!(%err, member = self.membership.member, "commit failed"),
+            Err(err) => {
+                debug!(%err, member = self.membership.member, "subscription failed to commit its offsets")
+            }
         }
         let leaves = |leaving: &Revoking| leaving.held.due().is_some();
         if self.held.values().any(OwnedPartition::waits_for_commit)
