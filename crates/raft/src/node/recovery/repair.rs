@@ -1,7 +1,7 @@
 //! Repairs a corrupt replica from the other replicas of its Raft group.
 //!
 //! - A closed segment is repaired online, with entries from any replica. The chained checksums
-//!   prove that they are the right entries ([`Log::mend`]).
+//!   prove that they are the right entries ([`Log::repair_segment`]).
 //! - Other corruption quarantines the replica. [`Node::repair`] then keeps the intact prefix and,
 //!   bypassing openraft, copies the vote and the rest of the log from a leader that a quorum has
 //!   just confirmed. It must copy the whole log: the replica may have acked the entries that it
