@@ -87,7 +87,8 @@ pub(crate) enum Command {
     Man(man::ManArgs),
 }
 
-/// The commands under `topic`. rpk users expect `produce` and `consume` here too.
+/// The commands under `topic`. `produce` and `consume` are accepted here too, because users of rpk
+/// (Redpanda's CLI) are used to `topic produce` and `topic consume`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicSubcommand {
     #[command(flatten)]

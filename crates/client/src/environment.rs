@@ -43,8 +43,8 @@ impl Connector for TcpConnector {
     }
 }
 
-/// A wall clock. The client uses it for record timestamps, and to measure time across a system
-/// suspend.
+/// A wall clock. The client uses it for record timestamps, and to measure elapsed time that must
+/// include periods when the machine was suspended.
 pub trait Clock: Send + Sync + fmt::Debug + 'static {
     /// Returns the current time.
     fn now(&self) -> Timestamp;
@@ -78,7 +78,8 @@ impl<F: Fn() -> u64 + Send + Sync + 'static> Entropy for F {
 pub struct Environment {
     /// Opens connections to brokers.
     pub connector: Arc<dyn Connector>,
-    /// Provides default record timestamps, and measures time across a system suspend.
+    /// Provides default record timestamps, and measures elapsed time that must include periods when
+    /// the machine was suspended.
     pub clock: Arc<dyn Clock>,
     /// Provides random numbers, for example to choose a broker or a sticky partition.
     pub entropy: Arc<dyn Entropy>,

@@ -59,7 +59,7 @@ pub(crate) struct ShowArgs {
     name: Option<String>,
 }
 
-/// A context, or the cluster that is selected without one.
+/// The output for a saved context, or for a cluster that was selected by other means, such as `-b`.
 #[derive(Debug, Serialize)]
 struct View {
     name: Option<String>,

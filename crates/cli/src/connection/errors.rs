@@ -47,7 +47,7 @@ fn units(refusal: &str) -> Option<&'static str> {
 /// Suggests what the user can do about an error.
 fn next_step(error: &Error) -> Option<String> {
     let step = match error {
-        // The initial connection succeeded, so the request may have reached a broker.
+        // The client did connect to the cluster earlier, so this request may have reached a broker.
         Error::Unreachable { .. } | Error::Unavailable { .. } => {
             "check `tidelog cluster health`; the request may still take effect"
         }

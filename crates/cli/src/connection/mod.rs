@@ -14,7 +14,8 @@ pub(crate) use topics::{
 
 use crate::terminal::{Exit, Failure, Globals, Target};
 
-/// The bootstrap timeout. It is short because a mistyped address is the most likely cause.
+/// The timeout for the first connection to the cluster. It is short so that a mistyped address, the
+/// most likely cause of a failure, is reported quickly.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Connects to the cluster selected by the flags, the environment or the context.

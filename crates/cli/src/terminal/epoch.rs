@@ -14,7 +14,8 @@ use std::ops::Range;
 use tidelog_types::Timestamp;
 
 const NANOS_PER_MS: i128 = 1_000_000;
-/// Suffixes with their length in nanoseconds. `s` is last because it ends all the others.
+/// The unit suffixes, each with the unit's duration in nanoseconds. `s` must be tried last, because
+/// the other suffixes also end in `s`.
 const UNITS: [(&str, i128); 4] = [("ms", NANOS_PER_MS), ("us", 1_000), ("ns", 1), ("s", SECOND)];
 const SECOND: i128 = 1_000 * NANOS_PER_MS;
 const TEN_DIGITS: Range<i128> = 1_000_000_000..10_000_000_000;

@@ -61,7 +61,8 @@ impl Failure {
         Self::new(message).exit(Exit::Usage)
     }
 
-    /// Creates a failure whose message is `doing`, followed by `source` and its causes.
+    /// Creates a failure whose message starts with `doing`, such as "cannot read the file",
+    /// followed by the error `source` and its causes.
     pub fn because(doing: impl fmt::Display, source: &(dyn Error + 'static)) -> Self {
         Self::new(format!("{doing}: {}", chain(source)))
     }

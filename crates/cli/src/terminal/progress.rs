@@ -57,14 +57,15 @@ impl ThroughputBar {
     }
 }
 
-/// A step in progress.
+/// Reports the progress of one phase of a command, such as "producing".
 #[derive(Debug)]
 pub(crate) struct Step {
     bar: ProgressBar,
     plain: bool,
     what: &'static str,
     total: u64,
-    /// The number of quarters reported so far, when printing plain lines.
+    /// How many of the 25%, 50% and 75% marks have been printed. Used only if stderr is not a
+    /// terminal.
     reported: u64,
     began: Instant,
 }
@@ -80,7 +81,7 @@ impl Step {
     pub(crate) fn reach(&mut self, done: u64) {
         self.bar.set_position(done);
         let quarter = done * 4 / self.total.max(1);
-        // `end` reports the last quarter.
+        // Print nothing at 100%, because `end` prints the final line.
         if self.plain && quarter > self.reported && done < self.total {
             self.reported = quarter;
             eprintln!("{}: {} of {}", self.what, thousands(done), thousands(self.total));

@@ -43,7 +43,8 @@ pub struct PlannedLoad {
     pub replicas: (u64, u64),
     /// The total log size in bytes, before and after.
     pub log_bytes: (u64, u64),
-    /// The number of partitions that have it as their preferred leader, before and after.
+    /// The number of partitions that have this broker as their preferred leader, before and after
+    /// the rebalance.
     pub leaders: (u64, u64),
 }
 

@@ -41,8 +41,8 @@ pub struct BrokerDescription {
     pub alive: bool,
     /// Whether the broker is draining: its replicas are moving away and it receives no new ones.
     pub draining: bool,
-    /// The number of partitions, including internal ones, that have a replica on this broker or
-    /// whose Raft group may still need it.
+    /// The number of partitions, including internal ones, that are assigned a replica on this
+    /// broker, or are still moving their replica away from it.
     pub replicas: u32,
     /// The software that the broker ran when it last registered. Older versions don't report it.
     pub software: Option<BrokerSoftware>,

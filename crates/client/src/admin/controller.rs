@@ -45,8 +45,9 @@ impl Admin {
     /// It never asks two brokers at once: the slower one would find the change already made, and
     /// reject it.
     ///
-    /// The second argument of `read` is true if an earlier attempt got no response, and so may
-    /// already have made the change.
+    /// `items` is the number of items, such as topics, in the request. `call` sends the items with
+    /// the given indexes, and `read` converts one item's result. The second argument of `read` is
+    /// true if an earlier attempt got no response, and so may already have made the change.
     pub(super) async fn at_controller<R, T>(
         &self,
         items: usize,

@@ -19,7 +19,7 @@ pub struct Finalized {
     pub features: Vec<FeatureDescription>,
 }
 
-/// A feature that a feature level enables.
+/// A feature that becomes available at a certain feature level (like Kafka's `metadata.version`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FeatureDescription {

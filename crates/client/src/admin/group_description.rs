@@ -50,8 +50,9 @@ pub struct GroupDescription {
     pub coordinator: Option<LeaderInfo>,
     /// The members, ordered by member id.
     pub members: Vec<MemberDescription>,
-    /// The sorted partitions that have a committed offset or an owner, or that were added and
-    /// received records while the group was empty.
+    /// The group's partitions, sorted. A partition is listed if it has a committed offset, is
+    /// assigned to a member, or was added to a topic and received records while the group had no
+    /// members.
     pub partitions: Vec<GroupPartition>,
 }
 

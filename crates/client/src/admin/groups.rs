@@ -68,14 +68,16 @@ impl Admin {
 
     /// Fills in the lag of each partition.
     async fn fill_lag(&self, partitions: &mut [GroupPartition]) {
-        // A partition with no offset and no owner is new, so the group will read it from the start.
+        // A partition with no committed offset and no owner was added while the group had no
+        // members. The group will read it from the start, so measure its lag from there.
         let is_measured = |it: &&mut GroupPartition| it.committed.is_some() || it.member.is_none();
         let partitions: Vec<_> = partitions.iter_mut().filter(is_measured).collect();
         let mut items = Vec::new();
         for partition in &partitions {
             let next = partition.committed.as_ref().map_or(Offset::ZERO, |it| it.offset);
-            // Look up the append time before the high watermark. Otherwise, a record appended in
-            // between would give a time lag although the record lag is zero.
+            // Look up the append time of the group's next record before the high watermark. In the
+            // opposite order, a record appended between the two lookups would show a lag in seconds
+            // although the lag in records is zero.
             let asked = [OffsetAt::Offset(next), OffsetAt::Earliest, OffsetAt::Latest];
             items.extend(asked.map(|at| (partition.partition.clone(), at)));
         }

@@ -60,7 +60,7 @@ pub struct Health {
     pub under_replicated_count: u32,
 }
 
-/// A broken direction between two brokers. The opposite direction works.
+/// A pair of brokers where `from` cannot connect to `to`, although `to` can connect to `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OneWayLink {

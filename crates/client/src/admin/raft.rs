@@ -38,7 +38,8 @@ pub struct RaftDescription {
     pub high_watermark: Offset,
     /// The members of the Raft group.
     pub replicas: Vec<ReplicaDescription>,
-    /// Why the replica is quarantined, if it is.
+    /// Why this broker's replica is out of service until it is repaired (quarantined), or `None` if
+    /// it is in service.
     pub quarantined: Option<String>,
 }
 
@@ -48,7 +49,8 @@ pub struct RaftDescription {
 pub struct ReplicaDescription {
     /// The replica's broker.
     pub broker: BrokerId,
-    /// The broker's incarnation, see [`super::BrokerDescription::incarnation`].
+    /// A counter that increases each time the broker rejoins with an empty data directory, see
+    /// [`super::BrokerDescription::incarnation`].
     pub incarnation: u32,
     /// Whether the replica is a voter rather than a learner.
     pub voter: bool,

@@ -9,7 +9,8 @@ use super::decode::{offset, topic_name};
 use super::{Admin, admin};
 use crate::Error;
 
-/// How much the client's timeout exceeds the broker's.
+/// How much longer the client waits than the timeout that it sends to the broker, so that the
+/// broker times out first and can report partial results.
 const SLACK: Duration = Duration::from_secs(5);
 
 /// The result of an unsafe recovery, or of a dry run.
@@ -36,7 +37,8 @@ pub struct RecoveredGroup {
     pub high_watermark: Offset,
     /// When the last surviving entry was appended.
     pub append_time: Timestamp,
-    /// The index of the entry that restarts the Raft group, once it is recovered.
+    /// The index of the log entry that restarted the Raft group from the surviving replica, or
+    /// `None` if the group has not been recovered.
     pub recovered_at: Option<LogIndex>,
     /// Why the Raft group was not recovered, if it was not.
     pub refusal: Option<String>,

@@ -8,7 +8,8 @@ use tidelog_types::TopicPartition;
 use super::{Admin, admin};
 use crate::Error;
 
-/// The result of scrubbing a replica. Each list has one line of text per finding.
+/// The result of scrubbing a replica, which means verifying all of its checksums. Each list has one
+/// line of text per finding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScrubReport {
@@ -16,8 +17,8 @@ pub struct ScrubReport {
     pub bytes: u64,
     /// Corruption that was repaired immediately.
     pub mended: Vec<String>,
-    /// Corruption that quarantined the replica. It stays out of its Raft group until it is
-    /// repaired.
+    /// Corruption that took the replica out of service. The replica does not take part in its Raft
+    /// group until it is repaired.
     pub stepped_out: Vec<String>,
     /// Corruption that remains, because no other replica could supply the data yet.
     pub left: Vec<String>,

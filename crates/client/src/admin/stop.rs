@@ -14,9 +14,9 @@ pub struct CanStop {
     pub can_stop: bool,
     /// A one-sentence summary for operators.
     pub summary: String,
-    /// The first 1,000 Raft groups that need the broker.
+    /// The first 1,000 Raft groups that would be at risk if the broker stopped.
     pub risks: Vec<StopRisk>,
-    /// The total number of Raft groups that need the broker.
+    /// The total number of Raft groups that would be at risk if the broker stopped.
     pub risk_count: u32,
 }
 

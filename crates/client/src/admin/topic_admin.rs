@@ -139,7 +139,8 @@ impl OldBrokers {
         Self { seen: Arc::default(), brokers: admin.cluster.addresses(None).len() }
     }
 
-    /// Returns the function that maps the error of one attempt.
+    /// Returns a function that converts the error of one attempt. `UNIMPLEMENTED` becomes a
+    /// retriable error, or `UNSUPPORTED` once there was one such response per broker.
     fn observer(&self) -> impl FnOnce(Status) -> Status + use<> {
         let (seen, brokers) = (Arc::clone(&self.seen), self.brokers);
         move |status| {

@@ -242,7 +242,8 @@ impl Admin {
     /// # Errors
     /// If the topic does not exist, or no broker responds.
     pub async fn describe_topic(&self, topic: &TopicName) -> Result<TopicDescription, Error> {
-        // A lagging broker may not know a new topic yet. The refresh asks several brokers.
+        // A broker with stale metadata may not know a new topic yet. So first refresh the client's
+        // metadata, which asks several brokers.
         self.cluster.refresh(topic, None).await?;
         let mut backoff = Backoff::long();
         let deadline = Instant::now() + Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! The cache of brokers, topics and leaders. It can be stale, and leader epochs order its updates.
+//! The client's cache of brokers, topics and partition leaders. It can be stale, but a cached
+//! leader is never replaced by one with an older leader epoch.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -20,7 +21,7 @@ pub(crate) struct Leader {
 pub(crate) struct TopicMetadata {
     pub(crate) id: String,
     pub(crate) partitions: u32,
-    /// `max.message.bytes`.
+    /// The topic's `max.message.bytes`, if a broker has reported it.
     pub(crate) batch_bytes_max: Option<usize>,
     create_time_ms: i64,
     /// Set when a broker has rejected this topic id. A different topic with the same name then
@@ -67,8 +68,9 @@ impl Metadata {
         self.known.locked().topics.remove(topic);
     }
 
-    /// Records that a broker rejected this topic id. Either that broker is lagging, or the topic
-    /// was re-created and clock skew gave the new one an older creation time.
+    /// Records that a broker did not recognize this topic id. Either that broker's metadata is
+    /// stale, or the topic was re-created. The next description with a different id then replaces
+    /// the cached topic, even if clock skew gave the new topic an older creation time.
     pub(crate) fn mark_topic_suspect(&self, topic: &TopicName, id: &str) {
         if let Some(entry) =
             self.known.locked().topics.get_mut(topic).filter(|entry| entry.id == id)
@@ -125,7 +127,8 @@ impl Metadata {
         }
     }
 
-    /// Merges a leader hint into the cache, and returns whether the cached leader changed.
+    /// Caches the leader that a broker named in a response, unless the cached one is newer. Returns
+    /// whether the cached leader changed.
     pub(crate) fn update_leader(&self, partition: &TopicPartition, hint: v1::LeaderHint) -> bool {
         let mut known = self.known.locked();
         let Cache { brokers, topics, .. } = &mut *known;

@@ -42,7 +42,8 @@ pub(crate) const ANY_BROKER: &str = "any";
 /// How long to wait for a broker before sending the same request to the next one as well.
 const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
-/// How long the client looks for a ready broker once it has the response of one that is not ready.
+/// After a response from a broker that is not ready, whose metadata may be stale, the client waits
+/// this long for a response from a ready broker.
 const READY_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of a [`crate::ClientBuilder`].

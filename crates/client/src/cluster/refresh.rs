@@ -29,8 +29,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// yet.
 const UNKNOWN_RETRIES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(200)];
 
-/// After a refresh, the next one waits for this multiple of its duration. This limits the load when
-/// many clients refresh large topics on a busy cluster.
+/// After a metadata refresh, the client waits this many times as long as the refresh took before it
+/// starts another. This limits the load when many clients refresh large topics on a busy cluster.
 const COOLDOWN_FACTOR: u32 = 4;
 const COOLDOWN_MAX: Duration = Duration::from_millis(500);
 

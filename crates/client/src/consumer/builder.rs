@@ -53,7 +53,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// How often marked records are committed; `None` if auto commit is disabled.
+    /// How often the offsets of records marked as processed are committed, or `None` if auto commit
+    /// is disabled.
     pub(super) fn auto_commit_every(&self) -> Option<Duration> {
         self.auto_commit.then_some(self.auto_commit_interval.min(FOREVER))
     }
@@ -141,15 +142,15 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Sets how often marked records are committed. The default is 5 s. A shorter interval
-    /// redelivers fewer records after a crash, but each commit costs a write.
+    /// Sets how often the offsets of records marked as processed are committed. The default is 5 s.
+    /// A shorter interval redelivers fewer records after a crash, but each commit costs a write.
     pub fn auto_commit(mut self, every: Duration) -> Self {
         (self.config.auto_commit, self.config.auto_commit_interval) = (true, every);
         self
     }
 
-    /// Disables periodic commits. Marked records are still committed when a partition is revoked or
-    /// the consumer closes.
+    /// Disables periodic commits. Records marked as processed are still committed when a partition
+    /// is revoked or the consumer closes.
     pub fn manual_commit(mut self) -> Self {
         self.config.auto_commit = false;
         self
@@ -162,9 +163,10 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Makes the consumer leave the group if delivered records are outstanding and none is marked
-    /// for this long. This detects a hung application, like Kafka's `max.poll.interval.ms`. Use it
-    /// only if the application marks records. By default, there is no deadline.
+    /// Makes the consumer leave the group if the application has unprocessed records and marks none
+    /// of them as processed for this long. This detects a hung application, like Kafka's
+    /// `max.poll.interval.ms`. Use it only if the application calls [`Consumer::mark`]. By default,
+    /// there is no deadline.
     pub fn processing_deadline(mut self, within: Option<Duration>) -> Self {
         self.config.processing_deadline = within;
         self

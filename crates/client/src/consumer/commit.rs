@@ -12,7 +12,8 @@ use super::cursor::Cursor;
 use crate::cluster::Backoff;
 use crate::{Error, OffsetCommit};
 
-/// An offset to commit, tied to the assignment under which it was read.
+/// An offset to commit. It is valid only while the consumer still has the assignment of the
+/// partition under which it read the records.
 #[derive(Debug)]
 pub(super) struct Commit {
     cursor: Arc<Cursor>,
@@ -45,7 +46,8 @@ struct Remaining {
 }
 
 impl Core {
-    /// Commits the marked records of the given partitions.
+    /// Commits the offsets of the records that the application has marked as processed in the given
+    /// partitions.
     pub(super) async fn commit_marked(
         &self,
         cursors: &[Arc<Cursor>],
@@ -100,8 +102,8 @@ impl Core {
         }
     }
 
-    /// Returns whether the consumer still owns the commit's partition under the same assignment
-    /// epoch.
+    /// Returns whether the consumer still owns the commit's partition, with no reassignment or
+    /// offset reset since it read the records.
     fn owns(&self, commit: &Commit) -> bool {
         let Commit { cursor, .. } = commit;
         self.is_assigned(&cursor.partition, cursor.granted_epoch)

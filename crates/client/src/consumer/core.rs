@@ -41,9 +41,9 @@ struct State {
     /// The latest target assignment from the coordinator.
     target: Option<Arc<TargetAssignment>>,
     owned: BTreeMap<TopicPartition, Arc<Cursor>>,
-    /// The assignment epoch and the last committed position of each released partition. The
-    /// coordinator can return a partition with an older committed offset than the one we just
-    /// committed.
+    /// For each partition that this member has released: the epoch in which it had been assigned,
+    /// and the last position that the member committed. If the coordinator hands the partition
+    /// back, its response can carry an older committed offset than this one.
     released: BTreeMap<TopicPartition, (u32, FetchPosition)>,
     events: mpsc::UnboundedSender<Event>,
     /// Whether the application has called `partition_streams`.
@@ -60,14 +60,16 @@ pub(super) struct Member {
 /// The difference between the owned partitions and the target assignment.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// The revision of the target assignment.
+    /// The version number of the target assignment that was compared.
     pub(super) revision: u64,
     /// The revoked partitions, which have stopped delivering records.
     pub(super) revoked: Vec<Arc<Cursor>>,
-    /// The partitions whose assignment epoch changed, for example after an offset reset. They count
-    /// as lost.
+    /// The partitions that the coordinator assigned again in a new epoch, because another member
+    /// owned them in between or their offsets were reset. The rebalance listener is told that they
+    /// were lost.
     pub(super) reassigned: Vec<TopicPartition>,
-    /// Whether any of the lost partitions is also missing from the target assignment.
+    /// Whether any partition in `reassigned` is no longer assigned to this member. The next
+    /// heartbeat must then confirm its release.
     pub(super) freed: bool,
 }
 
@@ -109,10 +111,11 @@ impl Core {
 
     /// Stores the member epoch and the target assignment from a heartbeat response.
     ///
-    /// A partition whose assignment epoch changed is ended here rather than during reconciliation.
-    /// Otherwise, marks from before an offset reset could be committed under the new member epoch,
-    /// and undo the reset. A partition that is being revoked under its known epoch can be committed
-    /// until it is released.
+    /// If the coordinator has assigned an owned partition again in a new epoch, as it does after an
+    /// offset reset, this stops commits for the partition immediately instead of leaving that to
+    /// the next reconciliation. Otherwise, records processed before the reset could be committed
+    /// under the new member epoch, and undo the reset. A partition that is merely being revoked can
+    /// still be committed until it is released.
     pub(super) fn adopt(&self, member: Member, target: &Arc<TargetAssignment>) {
         let mut state = self.state.locked();
         (state.member, state.target) = (Some(member), Some(Arc::clone(target)));
@@ -133,14 +136,15 @@ impl Core {
         self.state.locked().owned.get(partition).cloned()
     }
 
-    /// Returns whether `partition` is owned under assignment epoch `epoch`, and can still be
-    /// committed.
+    /// Returns whether this member still owns `partition` under the assignment that the coordinator
+    /// made in `epoch`, and so may commit offsets for it.
     pub(super) fn is_assigned(&self, partition: &TopicPartition, epoch: u32) -> bool {
         let cursor = self.cursor(partition);
         cursor.is_some_and(|cursor| cursor.granted_epoch == epoch && cursor.is_owned())
     }
 
-    /// Returns a partition that has marked records that are not known to be committed.
+    /// Returns a partition with records that are marked as processed, but not known to be
+    /// committed.
     pub(super) fn first_uncommitted(&self) -> Option<TopicPartition> {
         let owned = self.owned().into_iter().find(|cursor| cursor.uncommitted().is_some());
         owned.map(|cursor| cursor.partition.clone())
@@ -224,7 +228,8 @@ impl Core {
         }
     }
 
-    /// Replaces a partition's cursor for a seek. Fails if `old` is no longer the active cursor.
+    /// Replaces a partition's cursor (its buffered records and position) with an empty one, for a
+    /// seek. Fails if `old` is no longer the active cursor.
     pub(super) fn restart(&self, old: &Arc<Cursor>) -> Result<Arc<Cursor>, Error> {
         let mut state = self.state.locked();
         let owned = state.owned.get_mut(&old.partition).filter(|owned| Arc::ptr_eq(owned, old));
@@ -280,8 +285,8 @@ impl Core {
         ConsumeError::Group { group: self.calls.group().clone(), source: Box::new(error) }
     }
 
-    /// Records that the application polled, so that a consumer that missed its processing deadline
-    /// rejoins.
+    /// Records that the application asked for records. If the consumer left the group because the
+    /// application missed the processing deadline, this makes it rejoin.
     pub(super) fn record_poll(&self) {
         if self.config.processing_deadline.is_some() {
             self.polled.notify_one();

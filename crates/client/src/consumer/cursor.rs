@@ -1,4 +1,5 @@
-//! The cursor of an owned partition: its buffered records, position and marks.
+//! A cursor is the consumer's state for one owned partition: the buffered records, the read
+//! position, and which delivered records the application has marked as processed.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -20,21 +21,22 @@ use super::{ConsumeError, ConsumerRecord};
 use crate::fetch::{Chunk, FetchPosition, Reservation, Sink};
 use crate::{ReadPosition, ReadRecord};
 
-/// The lifecycle of a cursor. It only moves forwards.
+/// The stages in the life of a partition's cursor. A cursor never returns to an earlier stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     /// The start offset is not known yet.
     Starting,
     /// Records are being delivered.
     Delivering,
-    /// Delivery has stopped, but records can still be marked and committed.
+    /// Delivery has stopped, but records that were already delivered can still be marked as
+    /// processed and committed.
     Stopped,
-    /// Marks are ignored, and nothing more is committed.
+    /// Marking a record as processed has no effect, and nothing more is committed.
     Ended,
 }
 
-/// The consumer's state for one owned partition. A seek or a new assignment epoch replaces the
-/// cursor.
+/// The consumer's state for one owned partition. It is replaced by a new cursor after a seek, or
+/// when the coordinator assigns the partition again.
 ///
 /// One lock guards both delivery and marks, so a stopped cursor never delivers another record. Each
 /// record refers to its own cursor, so a record from before a seek cannot be marked in the new one.
@@ -52,18 +54,20 @@ pub(super) struct Cursor {
 struct State {
     phase: Phase,
     paused: bool,
-    /// Whether the cursor is already in the consumer's ready queue.
+    /// Whether this partition is already in the consumer's queue of partitions that have records to
+    /// deliver.
     listed: bool,
     notifier: Notifier,
     queue: VecDeque<Entry>,
     marks: Marks,
-    /// The offset at which the cursor started. There is nothing to commit until it advances past
-    /// this.
+    /// The offset at which reading started. There is nothing to commit until the application has
+    /// processed records beyond it.
     start: Offset,
-    /// Set after a seek until the first mark, so that a seek alone does not move the committed
-    /// offset.
+    /// Set from a seek until the application next marks a record as processed, so that a seek alone
+    /// does not move the committed offset.
     after_seek: bool,
-    /// The position that was marked before a seek, and still has to be committed.
+    /// The position up to which records were processed before a seek, if it still has to be
+    /// committed.
     carried_over: Option<FetchPosition>,
     committed: Option<FetchPosition>,
     high_watermark: Option<Offset>,
@@ -72,8 +76,8 @@ struct State {
     /// Whether the fetcher's last error was retriable.
     retry: bool,
     fetcher: Option<AbortHandle>,
-    /// The start of the processing deadline: the last mark, or the last delivery with no other
-    /// record outstanding.
+    /// The time from which the processing deadline is measured: when the application last marked a
+    /// record as processed, or received one while it had no other unprocessed record.
     progress: Instant,
 }
 
@@ -112,7 +116,7 @@ impl Cursor {
         Self { partition, topic_id, granted_epoch, state, waker, has_stream }
     }
 
-    /// Ends this cursor for a seek, and returns its replacement under the same assignment epoch.
+    /// Ends this cursor for a seek, and returns a new one for the same assignment of the partition.
     pub(super) fn again(&self) -> Self {
         let (partition, topic_id) = (self.partition.clone(), self.topic_id.clone());
         let mut old = self.state.locked();
@@ -148,13 +152,14 @@ impl Cursor {
         retry.then_some(state.fetched)
     }
 
-    /// Stops delivery. Records can still be marked and committed.
+    /// Stops delivery. Records that were already delivered can still be marked as processed and
+    /// committed.
     pub(super) fn stop(&self) {
         self.state.locked().end(Phase::Stopped);
         self.waker.wake();
     }
 
-    /// Stops delivery, and ignores marks from now on.
+    /// Stops delivery and commits. From now on, marking a record as processed has no effect.
     pub(super) fn end(&self) {
         self.state.locked().end(Phase::Ended);
         self.waker.wake();
@@ -164,7 +169,8 @@ impl Cursor {
         self.state.locked().phase == Phase::Starting
     }
 
-    /// Returns whether a seek created this cursor and no record has been marked since.
+    /// Returns whether a seek created this cursor, and the application has marked no record as
+    /// processed since.
     pub(super) fn is_after_seek(&self) -> bool {
         self.state.locked().after_seek
     }
@@ -203,13 +209,15 @@ impl Cursor {
         }
     }
 
-    /// Returns the position to commit, if the marks have advanced past the committed offset.
+    /// Returns the position to commit, if the application has processed records beyond the
+    /// committed offset.
     pub(super) fn uncommitted(&self) -> Option<FetchPosition> {
         self.state.locked().uncommitted()
     }
 
-    /// Returns a leader epoch to commit with `offset`, or `None` if the cursor has not fetched that
-    /// far. It is the epoch of the preceding record, or a later epoch of the same log.
+    /// Returns the leader epoch to commit with `offset`, or `None` if the consumer has not fetched
+    /// that far. It is the epoch of the last fetched batch. That may be later than the epoch of the
+    /// record before `offset`, but serves equally well to detect log truncation.
     pub(super) fn epoch_before(&self, offset: Offset) -> Option<i32> {
         let fetched = self.state.locked().fetched;
         fetched.epoch.filter(|_| offset <= fetched.offset)
@@ -225,7 +233,7 @@ impl Cursor {
         state.committed = state.committed.max(Some(position));
     }
 
-    /// Returns whether any delivered record is still unmarked.
+    /// Returns whether any delivered record has not been marked as processed yet.
     pub(super) fn is_waiting(&self) -> bool {
         let state = self.state.locked();
         state.phase == Phase::Delivering && !state.marks.is_done()
@@ -261,7 +269,8 @@ impl Cursor {
         }
     }
 
-    /// Takes the next record. The flag is true if the consumer should move on to another partition.
+    /// Takes the next buffered record or error. The returned boolean is true if the consumer should
+    /// move on to another partition.
     pub(super) fn take(self: &Arc<Self>) -> (Taken, bool) {
         let mut state = self.state.locked();
         match state.pop() {
@@ -281,8 +290,8 @@ impl Cursor {
         }
     }
 
-    /// Takes up to `max` buffered records. The flag is true if the consumer should move on to
-    /// another partition.
+    /// Moves up to `max` buffered records into `records`. The returned boolean is true if the
+    /// consumer should move on to another partition.
     pub(super) fn take_many(
         self: &Arc<Self>,
         max: usize,
@@ -339,8 +348,8 @@ impl Cursor {
 }
 
 impl State {
-    /// Removes the next record or error. The flag is true if it was the last one in its queue
-    /// entry.
+    /// Removes the next buffered record or error. The returned boolean is true for an error, and
+    /// for the last record of a fetch response.
     fn pop(&mut self) -> Option<(Result<ReadRecord, ConsumeError>, bool)> {
         if self.paused || self.phase > Phase::Delivering {
             return None;
@@ -369,7 +378,8 @@ impl State {
         }
     }
 
-    /// Once the queue is empty, advances past any compacted offsets after the last record.
+    /// Once all buffered records are delivered, advances the position past any following offsets
+    /// whose records were removed by compaction.
     fn skip(&mut self) {
         if self.queue.is_empty() {
             self.marks.skip(self.fetched.offset);
@@ -390,7 +400,8 @@ impl State {
 
     fn end(&mut self, phase: Phase) {
         self.phase = self.phase.max(phase);
-        // Discard the buffered records. No new credit is granted, because the fetcher is aborted.
+        // Discard the buffered records. That frees buffer space, but the leader sends no more
+        // records, because the fetcher is aborted below.
         self.queue.clear();
         if let Some(fetcher) = self.fetcher.take() {
             fetcher.abort();

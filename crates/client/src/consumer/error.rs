@@ -44,8 +44,8 @@ pub enum ConsumeError {
         #[source]
         source: Box<Error>,
     },
-    /// The consumer left the group because no delivered record was marked within the processing
-    /// deadline. It rejoins when the application polls again.
+    /// The consumer left the group because the application marked no record as processed within the
+    /// processing deadline. It rejoins when the application polls again.
     #[error("left the group because no record was marked as processed for {} ms", .after.as_millis())]
     ProcessingDeadline {
         /// The processing deadline.

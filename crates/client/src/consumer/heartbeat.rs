@@ -30,7 +30,8 @@ pub(super) struct TargetAssignment {
     pub(super) revision: u64,
     pub(super) member_epoch: u32,
     pub(super) partitions: BTreeMap<TopicPartition, AssignedPartition>,
-    /// The partitions that the member must release, with their assignment epochs.
+    /// The partitions that the member must release, each with the epoch in which it was assigned to
+    /// the member.
     pub(super) revoking: BTreeMap<TopicPartition, u32>,
     session_timeout: Duration,
 }
@@ -59,12 +60,14 @@ pub(super) struct Heartbeater {
     /// Sent with every heartbeat until the first response arrives.
     subscription: Option<v1::Subscription>,
     session_timeout: Duration,
-    /// The assignment revision in the latest response.
+    /// The version number of the assignment in the latest heartbeat response.
     revision: u64,
-    /// The revision whose revocation is complete, and must be acknowledged in the next heartbeat.
+    /// Set once the member has released the partitions that an assignment revoked. It holds that
+    /// assignment's version number, which the next heartbeat must acknowledge.
     acknowledge: Option<u64>,
-    /// The revision that the in-flight heartbeat acknowledges. That heartbeat must not be replaced:
-    /// if it arrived late, it could release partitions that were assigned after it was sent.
+    /// The assignment version that the in-flight heartbeat acknowledges, if any. That heartbeat
+    /// must not be abandoned for a new one: if it then arrived late, the coordinator could release
+    /// partitions that it assigned after the heartbeat was sent.
     acknowledging: Option<u64>,
     /// When the in-flight heartbeat was created, if it is a long poll.
     waiting_since: Option<Instant>,
@@ -96,7 +99,8 @@ impl Heartbeater {
         self.subscription.is_none()
     }
 
-    /// Makes the next heartbeat acknowledge that the partitions revoked in `revision` are released.
+    /// Makes the next heartbeat tell the coordinator that the member has released the partitions
+    /// revoked by assignment version `revision`.
     pub(super) fn acknowledge(&mut self, revision: u64) {
         self.acknowledge = self.acknowledge.max(Some(revision));
     }
@@ -121,8 +125,9 @@ impl Heartbeater {
             member_id: self.member_id.clone(),
             subscription: self.subscription.clone(),
             revision: self.acknowledging.unwrap_or(self.revision),
-            // Always list the owned partitions. This repeats any acknowledgement that arrived too
-            // late for its revision.
+            // Always list the owned partitions. The coordinator then learns which partitions were
+            // released, even if it ignored an acknowledgement because the assignment had changed
+            // again.
             holdings: self.has_joined().then(|| owned_partitions(core, target)),
             max_wait_ms: millis(max_wait),
         };
@@ -149,8 +154,8 @@ impl Heartbeater {
         (self.revision, self.session_timeout) = (target.revision, target.session_timeout);
     }
 
-    /// Records a failed or stale heartbeat. The coordinator may not have seen it, so its
-    /// acknowledgement is sent again.
+    /// Records that a heartbeat failed or got an outdated response. The current coordinator may not
+    /// have seen it, so the next heartbeat acknowledges the released partitions again.
     pub(super) fn fail(&mut self) {
         self.acknowledge = self.acknowledge.max(self.acknowledging.take());
         self.early = true;

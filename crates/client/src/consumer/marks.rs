@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use tidelog_types::Offset;
 
-/// The delivered but unmarked offsets, stored as ranges. Memory grows only when records are marked
-/// out of order.
+/// The offsets of records that were delivered but not yet marked as processed, stored as ranges.
+/// Memory grows only when records are marked out of order.
 ///
 /// Invariants:
 /// - `front` and then the ranges in `behind` are sorted, disjoint and below `next`.
@@ -14,7 +14,8 @@ use tidelog_types::Offset;
 /// - Offsets are delivered in increasing order.
 #[derive(Debug)]
 pub(super) struct Marks {
-    /// The first range. It is kept outside the map so that marking in order is cheap.
+    /// The lowest range of unprocessed offsets. It is kept outside the map, so that the common case
+    /// of processing records in order is cheap.
     front: Range<u64>,
     /// The remaining ranges, as a map from start to exclusive end.
     behind: BTreeMap<u64, u64>,
@@ -34,12 +35,12 @@ impl Marks {
         Offset(self.next)
     }
 
-    /// Returns the offset to commit: every delivered record below it is marked.
+    /// Returns the offset to commit: every delivered record below it is marked as processed.
     pub(super) fn done(&self) -> Offset {
         Offset(if self.front.is_empty() { self.next } else { self.front.start })
     }
 
-    /// Returns whether every delivered record is marked.
+    /// Returns whether every delivered record is marked as processed.
     pub(super) fn is_done(&self) -> bool {
         self.front.is_empty()
     }
@@ -69,7 +70,8 @@ impl Marks {
         self.next = self.next.max(next.0);
     }
 
-    /// Marks `offset`. Does nothing if it was never delivered or is already marked.
+    /// Marks the record at `offset` as processed. Does nothing if it was never delivered or is
+    /// already marked.
     pub(super) fn mark(&mut self, offset: Offset) {
         let Offset(offset) = offset;
         if self.front.contains(&offset) {

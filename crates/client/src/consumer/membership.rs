@@ -27,7 +27,8 @@ pub(super) use super::heartbeat::TargetAssignment;
 /// The timeout for leaving the group, and for the final commit after a missed processing deadline.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The shorter timeout for leaving when the join got no response, so the member may not exist.
+/// A shorter timeout for leaving the group, used if the request to join got no response, so the
+/// coordinator may not know the member at all.
 const UNCONFIRMED_LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the result of closing to the caller of `Consumer::close`.
@@ -124,7 +125,8 @@ async fn join_and_rejoin(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>
     }
 }
 
-/// Stops all partitions and commits their marked records before the consumer leaves the group.
+/// Stops delivery from all partitions, and commits the processed records before the consumer leaves
+/// the group.
 async fn commit_last(core: &Core) -> Result<(), CommitError> {
     let owned = core.owned();
     owned.iter().for_each(|cursor| cursor.stop());
@@ -135,8 +137,8 @@ async fn commit_last(core: &Core) -> Result<(), CommitError> {
     outcome
 }
 
-/// Returns the result of closing without a final commit: an error if a partition had uncommitted
-/// marks.
+/// Returns the result of closing when no final commit was possible: an error if `uncommitted` names
+/// a partition with processed records that were not committed.
 fn not_committed(
     uncommitted: Option<TopicPartition>,
     error: impl FnOnce(TopicPartition) -> CommitError,
@@ -166,7 +168,7 @@ struct Membership<'a> {
     heartbeater: Heartbeater,
     /// The latest target assignment.
     target: Option<Arc<TargetAssignment>>,
-    /// The last assignment revision that was fully reconciled.
+    /// The version number of the last target assignment that the consumer has fully applied.
     settled: u64,
     /// Set while the consumer closes.
     is_closing: bool,
@@ -294,9 +296,10 @@ impl<'a> Membership<'a> {
         None
     }
 
-    /// Detects that the member expired, and a delayed copy of its first heartbeat then re-created
-    /// it under the same id. Revisions restart for a new member but epochs don't, so the epoch has
-    /// grown while the revision has not.
+    /// Detects that the coordinator expired this member, and a delayed copy of its first heartbeat
+    /// then created a new member with the same id. A new member's assignment version (`revision`)
+    /// starts over but its epoch does not, so the sign is a higher member epoch without a higher
+    /// revision.
     fn was_recreated(&self, new: &TargetAssignment) -> bool {
         let old = self.target.as_ref();
         old.is_some_and(|old| new.revision <= old.revision && new.member_epoch > old.member_epoch)
@@ -318,7 +321,8 @@ impl<'a> Membership<'a> {
     }
 }
 
-/// Commits the marked records. Failures are retried at the next interval.
+/// Commits the records that are marked as processed. A failed commit is retried at the next
+/// interval.
 async fn auto_commit(core: Arc<Core>) {
     let within = core.cluster.request_timeout();
     if let Err(error) = core.commit_marked(&core.owned(), within).await {
@@ -326,7 +330,8 @@ async fn auto_commit(core: Arc<Core>) {
     }
 }
 
-/// Returns the processing deadline if records are outstanding and none was marked for that long.
+/// Returns the processing deadline if the application has missed it: it has unprocessed records,
+/// and has marked none as processed for that long.
 fn overdue(core: &Core) -> Option<Duration> {
     let deadline = core.config.processing_deadline?;
     let owned = core.owned();

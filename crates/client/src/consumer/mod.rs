@@ -164,7 +164,7 @@ impl Consumer {
         record.mark();
     }
 
-    /// Commits the marked records of all partitions.
+    /// Commits the records that are marked as processed, in all partitions.
     ///
     /// Dropping the future is harmless, but the commit may still take effect.
     ///

@@ -12,9 +12,10 @@ use super::cursor::Cursor;
 
 /// The outcome of a reconciliation step.
 pub(super) enum Step {
-    /// The owned partitions match the target assignment of this revision or a later one.
+    /// The owned partitions match the target assignment with this version number, or a later one.
     Settled(u64),
-    /// Partitions were released for this revision. The next heartbeat must acknowledge that.
+    /// The member released partitions that the assignment with this version number revoked. The
+    /// next heartbeat must tell the coordinator.
     Released(u64),
     /// All partitions were released because the consumer is closing.
     Closed(Result<(), CommitError>),
@@ -55,7 +56,8 @@ pub(super) async fn release_all(core: Arc<Core>) -> Step {
     Step::Closed(outcome.and(started))
 }
 
-/// Reports the partitions whose assignment epoch changed to the listener as lost.
+/// Tells the rebalance listener that partitions were lost because the coordinator reassigned them
+/// or reset their offsets.
 async fn lose(core: &Core, reassigned: &[TopicPartition]) {
     if !reassigned.is_empty() {
         let (group, partitions) = (core.calls.group(), reassigned.len());
@@ -64,7 +66,8 @@ async fn lose(core: &Core, reassigned: &[TopicPartition]) {
     }
 }
 
-/// Releases stopped partitions, after calling the listener and committing their marked records.
+/// Releases revoked partitions, after calling the rebalance listener and committing their processed
+/// records.
 async fn release(core: &Core, revoked: &[Arc<Cursor>]) -> Result<(), CommitError> {
     core.listener.revoked(&names(revoked)).await;
     let outcome = core.commit_marked(revoked, commit_timeout(core)).await;

@@ -79,10 +79,10 @@ impl Core {
         }
     }
 
-    /// Starts a partition at `offset` after a seek. If it has no committed offset, commits an
-    /// initial one first, so that the next owner starts at the same place. That is the start
-    /// policy's offset if it is lower, because seeking ahead does not process the records in
-    /// between.
+    /// Starts reading a partition at `offset` after a seek. If the group has no committed offset
+    /// for the partition, this first commits an initial one, so that the next owner has a defined
+    /// start. It commits the lower of `offset` and the start policy's offset, because seeking ahead
+    /// does not count as processing the skipped records.
     pub(super) fn start_at(self: &Arc<Self>, cursor: Arc<Cursor>, offset: Offset) {
         if cursor.committed().is_some() {
             self.begin(&cursor, offset.into());
@@ -130,7 +130,8 @@ impl Core {
     }
 
     /// Looks up the start policy's offset for each partition, and retries until it succeeds or the
-    /// partition is revoked. The optional offset is the target of a seek.
+    /// partition is revoked. In `cursors`, a partition comes with an offset if the application has
+    /// sought to it.
     async fn find_starts(
         self: Arc<Self>,
         mut cursors: Vec<(Arc<Cursor>, Option<Offset>)>,
@@ -199,8 +200,8 @@ impl Core {
             match cursor.committed() {
                 // The application's seek takes precedence over the committed offset.
                 Some(_) if cursor.is_after_seek() => self.begin(cursor, (*begin).into()),
-                // Nothing was delivered yet, so it is safe to skip ahead if the log start has just
-                // moved.
+                // No record has been delivered yet and the policy is `Earliest`. So if retention
+                // has just deleted this offset, it is safe to start at the new log start offset.
                 Some(committed)
                     if committed.offset == *begin && self.config.start == StartPolicy::Earliest =>
                 {
@@ -225,7 +226,8 @@ fn start_error(cursor: &Cursor, error: Error) -> ConsumeError {
     ConsumeError::Start { partition: cursor.partition.clone(), source: Box::new(error) }
 }
 
-/// Backs off between retries, and reports an error each time the unavailable timeout expires.
+/// Backs off between attempts to find a partition's start offset. Reports an error to the
+/// application each time the attempts have failed for another `unavailable_timeout`.
 struct StartRetry {
     since: Instant,
     backoff: Backoff,

@@ -20,9 +20,9 @@ impl Checker<'_> {
     /// Appends the records of `batch` from offset `next` onwards to `records`, and returns the
     /// offset after the batch.
     ///
-    /// The batch must span `next`, or else records are missing or duplicated. Brokers send whole
-    /// batches, so records before `next` are skipped. Gaps are allowed only within a compacted
-    /// batch, which has fewer records than offsets and may be empty.
+    /// The batch's offset range must include `next`, or else records are missing or duplicated.
+    /// Brokers send whole batches, so records before `next` are skipped. Gaps are allowed only
+    /// within a compacted batch, which has fewer records than offsets and may be empty.
     pub(super) fn take(
         &self,
         batch: Bytes,

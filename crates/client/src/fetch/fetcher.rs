@@ -58,7 +58,8 @@ pub(crate) struct Fetcher<O> {
     start: Position,
     /// The next offset to read, once it is known.
     next: Option<Offset>,
-    /// The leader epoch of the record before `next`, or a later epoch of the same log, if known.
+    /// The leader epoch that is sent with `next`, so that the leader can detect log truncation
+    /// (KIP-320). It is the epoch of the record before `next` or a later one, or `None` if unknown.
     epoch: Option<i32>,
     /// The offset to stop at, once it is known.
     until: Option<Offset>,
@@ -67,8 +68,8 @@ pub(crate) struct Fetcher<O> {
     sink: O,
     /// When the leader last responded, or else when the fetcher started.
     last_response: Instant,
-    /// How many times the response timeout is currently doubled. Large responses need it on slow
-    /// links.
+    /// How many times the response timeout is currently doubled. On a slow network, a large
+    /// response needs more than the normal timeout to arrive.
     timeout_doublings: u32,
     /// Whether the fetcher may skip ahead if the log start moves before the first record arrives.
     may_skip_ahead: bool,
@@ -78,8 +79,8 @@ pub(crate) struct Fetcher<O> {
 }
 
 impl<O: Sink> Fetcher<O> {
-    /// `epoch` is the leader epoch of the record before `start`, or a later epoch of the same log,
-    /// if known.
+    /// Creates a fetcher that reads from `start`. `epoch` lets the leader detect log truncation: it
+    /// is the leader epoch of the record before `start` or a later one, if known.
     pub(crate) fn new(
         source: Arc<Source>,
         name: TopicPartition,
@@ -162,8 +163,9 @@ impl<O: Sink> Fetcher<O> {
             }
             let address = leader.as_ref().map(|leader| leader.address.to_string());
             match self.source.cluster.refresh(&self.name.topic, address.as_deref()).await {
-                // A lagging broker may still report an earlier topic with this name, so retry a
-                // mismatch.
+                // A different topic id may mean that the topic was re-created, or only that a
+                // broker with stale metadata reported an earlier topic of this name. So retry a few
+                // times before failing.
                 Ok(()) => match self.check_topic() {
                     Ok(()) => unknown = 0,
                     Err(error) => {
@@ -200,7 +202,8 @@ impl<O: Sink> Fetcher<O> {
         self.source.cluster.metadata().leader(&self.name.topic, self.name.partition)
     }
 
-    /// Caches the leader hint in `error`, and returns whether the cached leader changed.
+    /// Caches the new leader that a broker named in `error`, if any. Returns whether the cached
+    /// leader changed.
     fn follow_hint(&self, error: &Error) -> bool {
         let Error::Refused(rejection) = error else { return false };
         let metadata = self.source.cluster.metadata();
@@ -260,7 +263,8 @@ impl<O: Sink> Fetcher<O> {
         }
     }
 
-    /// Waits for the next response, and grants credit whenever the application consumes records.
+    /// Waits for the next response. Meanwhile, whenever the application consumes records, grants
+    /// the leader credit to send more bytes.
     async fn next_response(
         &mut self,
         address: &str,
@@ -293,7 +297,8 @@ impl<O: Sink> Fetcher<O> {
         }
     }
 
-    /// Grants the broker more credit if the window has enough free space.
+    /// Allows the broker to send more bytes (flow-control credit), if the application has freed
+    /// enough buffer space.
     fn grant(&mut self, requests: &mpsc::UnboundedSender<FetchRequest>) {
         self.window.read(self.consumed.take());
         let Some(bytes) = self.window.grant() else { return };
@@ -306,8 +311,8 @@ impl<O: Sink> Fetcher<O> {
         let start = match (self.next, self.start) {
             (Some(next), _) => OffsetSpec::from(next),
             (None, Position::Timestamp(time)) => OffsetSpec::from(time),
-            // With `Position::Offset`, `next` is unknown only after the log start has moved past
-            // it.
+            // A fetcher that started at an explicit offset has no `next` only if retention deleted
+            // that offset, so continue at the log start.
             (None, Position::Earliest | Position::Offset(_)) => {
                 OffsetSpec::from(OffsetBound::Earliest)
             }
@@ -327,8 +332,8 @@ impl<O: Sink> Fetcher<O> {
             until: until.map(|until| FetchUntil { until: Some(until) }),
             max_wait_ms: u32::try_from(config.max_wait.as_millis()).unwrap_or(u32::MAX),
             min_bytes: config.min_bytes,
-            // A response can exceed the remaining credit, so cap it at the partition's buffer
-            // share.
+            // The broker may overshoot the flow-control credit by one response, so limit a response
+            // to this partition's share of the fetch buffer.
             max_bytes: self.window.bytes_max().min(config.max_bytes.into()) as u32,
             leader_epoch: Some(leader.epoch),
             credit_bytes,
@@ -394,8 +399,8 @@ impl<O: Sink> Fetcher<O> {
         if bytes > 0 {
             self.deliver(bytes, high_watermark, Ok(records));
         } else {
-            // Tie the position to this leader's epoch, so that a later leader can detect
-            // truncation.
+            // If the position has no leader epoch yet, use this leader's, so that a later leader
+            // can detect that the log was truncated below the position.
             self.epoch = self.epoch.or(Some(response.leader_epoch).filter(|epoch| *epoch >= 0));
             self.sink.advance(high_watermark, FetchPosition { offset: next, epoch: self.epoch });
         }

@@ -1,8 +1,9 @@
 //! Fetches partitions from their leaders, for both the consumer and the reader.
 //!
-//! Each partition has one fetcher task with one stream. The leader pushes batches while it has
-//! credit, and the fetcher grants more credit as the application consumes records. This bounds the
-//! memory that a slow application uses.
+//! Each partition has one fetcher task with one stream. The fetcher grants the leader credit, which
+//! is a number of bytes that it may send. The leader pushes batches while it has credit, and the
+//! fetcher grants more as the application consumes records. This bounds the memory that a slow
+//! application uses.
 //!
 //! ```text
 //! leader ═══> fetcher ───> sink (consumer or reader)
@@ -29,7 +30,7 @@ pub(crate) use fetcher::Fetcher;
 use crate::cluster::Cluster;
 use crate::{Error, ReadError, ReadRecord, Until};
 
-/// The bounds of one partition's credit limit.
+/// The lower and upper bounds on one partition's share of the fetch buffer.
 const CREDIT_BYTES_MIN: usize = 64 << 10;
 const CREDIT_BYTES_MAX: usize = 8 << 20;
 
@@ -118,8 +119,8 @@ pub(crate) struct Chunk {
     pub(crate) read: Reservation,
 }
 
-/// A chunk's share of the fetch buffer. Dropping it lets the fetcher grant those bytes as credit
-/// again.
+/// The space that one fetch response takes up in the fetch buffer. Dropping it frees the space, so
+/// that the fetcher can let the leader send that many more bytes.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     bytes: u64,
@@ -172,7 +173,8 @@ impl Credit {
         credit
     }
 
-    /// Recomputes the limit. Fetchers apply it the next time they grant credit.
+    /// Recomputes each partition's share of `buffer_bytes`. A fetcher applies the new limit the
+    /// next time it allows its leader to send more bytes.
     pub(crate) fn divide(&self, buffer_bytes: usize, partitions: usize) {
         let share = buffer_bytes / partitions.max(1);
         self.0.store(share.clamp(CREDIT_BYTES_MIN, CREDIT_BYTES_MAX) as u64, Ordering::Relaxed);

@@ -2,7 +2,8 @@
 
 use super::{CREDIT_BYTES_MIN, Credit};
 
-/// Tracks the bytes of one partition that are granted, in flight or buffered.
+/// The flow-control window of one partition. It counts the bytes that the leader may still send
+/// (its credit), and the bytes that are buffered for the application.
 ///
 /// The window starts small, like TCP slow start. Whenever the application empties the buffer, the
 /// window grows by the bytes just consumed, up to the partition's credit limit. It thus doubles
@@ -10,7 +11,8 @@ use super::{CREDIT_BYTES_MIN, Credit};
 #[derive(Debug)]
 pub(super) struct Window {
     credit: Credit,
-    /// The window size, before the credit limit is applied.
+    /// The size that the window has grown to. The effective size is also limited by the partition's
+    /// share of the fetch buffer.
     grown: u64,
     /// The bytes that were received but not yet consumed.
     unread: u64,
@@ -40,8 +42,8 @@ impl Window {
         }
     }
 
-    /// Discards the previous stream's credit and returns a new stream's, which is 0 if the window
-    /// is full.
+    /// Resets the window for a new fetch stream. Returns the number of bytes that the leader may
+    /// send at first, which is 0 if the buffer is full.
     pub(super) fn open(&mut self) -> u64 {
         self.granted = 0;
         let bytes = self.free_bytes();
@@ -49,8 +51,9 @@ impl Window {
         bytes
     }
 
-    /// Returns the credit to grant now. It waits until a quarter of the window is free, so that
-    /// grants don't outnumber responses.
+    /// Returns how many more bytes the leader may send. Returns `None` until a quarter of the
+    /// window is free, so that the client does not send more credit messages than it receives
+    /// responses.
     pub(super) fn grant(&mut self) -> Option<u64> {
         let bytes = Some(self.free_bytes()).filter(|free_bytes| *free_bytes >= self.bytes() / 4)?;
         self.granted += bytes as i64;

@@ -105,8 +105,8 @@ impl GroupClient {
         Ok(results)
     }
 
-    /// Fetches the committed offsets of `partitions` in order, or all of the group's if it is
-    /// empty.
+    /// Fetches the committed offsets of `partitions`, in the same order. If `partitions` is empty,
+    /// fetches all of the group's offsets.
     pub(crate) async fn fetch(
         &self,
         partitions: &[TopicPartition],

@@ -19,13 +19,16 @@ pub(super) struct PendingBatch {
     pub(super) promise: Promise,
 }
 
-/// The obligation to complete a batch's deliveries. It also holds the batch's share of the buffer.
+/// The sending side of a batch's result: completing it resolves the [`Delivery`] of each record in
+/// the batch. It also holds the batch's space in the producer's buffer.
 pub(super) struct Promise {
     completion: Arc<Completion>,
-    /// The index of this batch's first record in the original batch. It is 0 unless that was split.
+    /// If this batch is part of a larger one that was split, the index of its first record in the
+    /// larger batch. Otherwise 0.
     first: u32,
     is_completed: bool,
-    /// Whether the batch may be in the log. This is reported if the promise is dropped.
+    /// Whether the batch may have been written to the log. If the promise is dropped without a
+    /// result, the records' errors report this.
     pub(super) maybe_written: bool,
     permit: OwnedSemaphorePermit,
 }
@@ -36,7 +39,8 @@ impl Promise {
         self.completion.complete(self.first, outcome);
     }
 
-    /// Splits off a promise for the records from index `at` onwards.
+    /// Splits the promise when its batch is split. Returns the promise for the records from index
+    /// `at` onwards.
     pub(super) fn split(&mut self, at: u32) -> Self {
         self.completion.split();
         let half = self.permit.num_permits() / 2;
@@ -216,7 +220,8 @@ impl Accumulator {
         self.ended.as_ref()
     }
 
-    /// Returns the completions of the unfinished batches, in record order.
+    /// Returns a handle to the result of each batch that is not yet acknowledged or failed, in
+    /// record order.
     pub(super) fn pending(&mut self) -> Vec<Arc<Completion>> {
         self.pending.retain(|completion| !completion.is_done());
         self.pending.iter().cloned().collect()

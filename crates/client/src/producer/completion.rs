@@ -1,4 +1,4 @@
-//! The outcome of a batch, shared by the deliveries of its records.
+//! The result of writing a batch. The [`Delivery`] futures of all records in the batch share it.
 
 use std::fmt;
 use std::future::Future;
@@ -18,13 +18,15 @@ pub(super) struct Written {
     pub(super) append_time: Timestamp,
 }
 
-/// The outcome of one part of a batch, which starts at record index `first`.
+/// The result of writing a batch, or one piece of a batch that was split because it was too large.
+/// `first` is the index of the piece's first record.
 struct Part {
     first: u32,
     outcome: Result<Written, ProduceError>,
 }
 
-/// The outcome of one batch. It is set once, and then wakes all waiting deliveries.
+/// The result of writing one batch. It is set once, and then wakes every [`Delivery`] future that
+/// waits for a record of the batch.
 ///
 /// A batch that was split has one outcome per part, and is done when every part has one.
 pub(super) struct Completion {
@@ -36,7 +38,8 @@ pub(super) struct Completion {
 }
 
 struct Unfinished {
-    /// The number of parts that have no outcome yet.
+    /// The number of pieces of the batch that have no result yet. A batch has one piece unless it
+    /// was split.
     left: u32,
     done: Vec<Part>,
 }
@@ -57,7 +60,8 @@ impl Completion {
         self.unfinished.locked().left += 1;
     }
 
-    /// Sets the outcome of the part that starts at record index `first`. Call this once per part.
+    /// Sets the result for the piece of the batch that starts at record index `first`. Call this
+    /// once per piece. A batch that was not split has one piece, at index 0.
     pub(super) fn complete(&self, first: u32, outcome: Result<Written, ProduceError>) {
         let parts = {
             let mut unfinished = self.unfinished.locked();

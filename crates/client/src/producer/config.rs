@@ -27,9 +27,10 @@ pub enum Compression {
     Lz4,
     /// Zstandard: compresses better than LZ4, but is slower.
     Zstd,
-    /// Gzip: slow. The cluster must be at feature level 6.
+    /// Gzip: slow. The cluster must be at feature level 6 or higher (see `tidelog cluster info`).
     Gzip,
-    /// Snappy: about as fast as LZ4. The cluster must be at feature level 6.
+    /// Snappy: about as fast as LZ4. The cluster must be at feature level 6 or higher (see `tidelog
+    /// cluster info`).
     Snappy,
 }
 

@@ -29,7 +29,7 @@ pub(super) struct BatchResponse {
     pub(super) outcome: Result<Written, v1::Error>,
 }
 
-/// The state of a link. `Failed` is final.
+/// The state of a produce stream. A stream that has failed is never reopened.
 #[derive(Clone, Debug)]
 enum State {
     Opening,
@@ -182,14 +182,15 @@ async fn run_stream(
     Ok(())
 }
 
-/// The links of one producer, by address.
+/// The produce streams of one producer, by broker address.
 #[derive(Default)]
 pub(super) struct Links {
     links: Mutex<HashMap<String, Arc<Link>>>,
 }
 
 impl Links {
-    /// Returns the link to `address`. Opens a new one if there is none or it has failed.
+    /// Returns the produce stream to the broker at `address`. Opens a new one if there is none or
+    /// it has failed.
     pub(super) fn to(&self, cluster: &Cluster, address: &str) -> Result<Arc<Link>, Error> {
         let mut links = self.links.locked();
         if let Some(link) = links.get(address).filter(|link| !link.has_failed()) {

@@ -176,8 +176,8 @@ impl Producer {
     pub async fn flush(&self) -> Result<(), ProduceError> {
         let mut outcome = Ok(());
         for completion in self.core().close_batches() {
-            // Don't rely on the first record's outcome: another part of a split batch may have
-            // failed.
+            // This waits for the whole batch, but returns only its first record's result. Ignore
+            // that result: if the batch was split, another piece may have failed.
             let _ = Delivery::new(Arc::clone(&completion), 0).await;
             outcome = outcome.and(completion.error().map_or(Ok(()), Err));
         }
@@ -214,8 +214,8 @@ impl fmt::Debug for Producer {
     }
 }
 
-/// Stops the tasks when the last clone of the producer is dropped. The tasks hold the core, so they
-/// would otherwise run forever.
+/// Stops the background tasks when the last clone of the producer is dropped. The tasks hold their
+/// own references to [`Core`], so they would otherwise run forever.
 struct Handle {
     core: Arc<Core>,
 }
@@ -236,7 +236,8 @@ struct Core {
     topics: RwLock<BTreeMap<TopicName, Arc<Topic>>>,
     /// Deleted topics that still have unfinished batches, which `flush` must wait for.
     gone: Mutex<Vec<Arc<Topic>>>,
-    /// The topics that have already used `identity`.
+    /// The topics for which the producer id and epoch in `identity` have already been used. A topic
+    /// that is loaded a second time needs a new producer id.
     known: Mutex<BTreeSet<TopicName>>,
     tasks: Mutex<JoinSet<()>>,
     request_next: AtomicU64,
@@ -321,8 +322,8 @@ impl Core {
         metadata.batch_bytes_max.map_or(configured, |max| configured.min(max))
     }
 
-    /// Returns a correlation id that is unique across all links, so that a late response on an
-    /// abandoned link cannot be mistaken for another request's.
+    /// Returns a correlation id that is unique across all produce streams, so that a late response
+    /// on an abandoned stream cannot be mistaken for another request's.
     fn next_request(&self) -> u64 {
         self.request_next.fetch_add(1, Ordering::Relaxed)
     }
@@ -392,8 +393,9 @@ impl Core {
         if !topics.contains_key(name) {
             let first = self.known.locked().insert(name.clone());
             if !first && identity == self.identity {
-                // The topic was added and removed during the lookup, so this id is used up. The
-                // caller retries.
+                // During the lookup, another call loaded this topic and it was dropped again. That
+                // may have used up sequence numbers of this producer id, so let the caller retry
+                // with a new id.
                 return Ok(());
             }
             let topic = Topic::start(self, name, &metadata, identity);
@@ -435,7 +437,8 @@ impl Core {
         }
     }
 
-    /// Closes all open batches, and returns the completions of all unfinished batches.
+    /// Closes all open batches so that they are sent now. Returns a handle to the result of each
+    /// batch that is not yet acknowledged or failed.
     fn close_batches(&self) -> Vec<Arc<Completion>> {
         let topics = self.topics.read_locked();
         let mut gone = self.gone.locked();

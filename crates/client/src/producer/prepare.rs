@@ -28,26 +28,29 @@ pub(super) struct Session {
     pub(super) leader: Leader,
 }
 
-/// The input of [`prepare`].
+/// What [`prepare`] must obtain before a partition can send again: a stream to its leader, a new
+/// producer epoch, or both.
 pub(super) struct Needs {
     /// The backoff before starting.
     pub(super) pause: Duration,
     /// The leader that just failed. It is not tried again until the metadata is refreshed.
     pub(super) stale: Option<Leader>,
-    /// The current session, if it is still usable.
+    /// The open stream to the leader, if it is still usable.
     pub(super) session: Option<Session>,
     /// The producer id and epoch to replace, if any.
     pub(super) to_replace: Option<Identity>,
 }
 
-/// The result of [`prepare`].
+/// The result of [`prepare`]: an open stream to the leader, and the new producer id and epoch if
+/// they were requested.
 pub(super) struct Ready {
     pub(super) session: Session,
     pub(super) identity: Option<Identity>,
 }
 
-/// Obtains a session, and a new producer epoch if needed. Retries indefinitely and passes each
-/// retriable error to `on_error`. Fails only on a permanent error.
+/// Opens a stream to the partition's leader, and obtains a new producer epoch, as far as `need`
+/// requires. Retries indefinitely and passes each retriable error to `on_error`. Fails only on a
+/// permanent error.
 pub(super) async fn prepare(
     core: Arc<Core>,
     partition: TopicPartition,
@@ -67,7 +70,8 @@ pub(super) async fn prepare(
     Ok(Ready { session, identity })
 }
 
-/// Obtains a producer id from any broker, or a successor to the identity `held`.
+/// Obtains a producer id and epoch from any broker. If `held` has the current id and epoch,
+/// requests their replacement (an epoch bump).
 pub(super) async fn init_producer(
     cluster: &Cluster,
     held: Option<Identity>,
@@ -120,7 +124,7 @@ async fn find_leader(
             match timeout(OPEN_POLL_INTERVAL, link.opened()).await {
                 Ok(Ok(())) => return Ok(Session { link, leader: leader.clone() }),
                 Ok(Err(error)) => on_error(error),
-                // The link keeps connecting in the background, and the next iteration checks it
+                // The stream keeps connecting in the background, and the next iteration checks it
                 // again.
                 Err(_) => {}
             }
@@ -133,7 +137,7 @@ async fn find_leader(
                     return Err(Error::TopicRecreated { topic: partition.topic.clone() });
                 }
             }
-            // The topic may be about to be re-created.
+            // Don't fail at the first such response: the topic may be about to be re-created.
             Err(error @ Error::UnknownTopic { .. }) => {
                 unknown_for += 1;
                 if unknown_for > UNKNOWN_TOPIC_MAX {

@@ -135,8 +135,9 @@ impl Topic {
         self.switch_sticky(core)
     }
 
-    /// Chooses a new sticky partition. It picks the smaller backlog of two random partitions, so
-    /// that records don't pile up on a partition without a leader.
+    /// Chooses a new partition for records without a key. Of two random partitions, it picks the
+    /// one with fewer unsent batches, so that records don't pile up on a partition without a
+    /// leader.
     fn switch_sticky(&self, core: &Core) -> u32 {
         let partitions = self.partitions.len() as u64;
         if partitions == 0 {
@@ -153,7 +154,8 @@ impl Topic {
         chosen
     }
 
-    /// Closes the open batches, and returns the completions of all unfinished batches.
+    /// Closes the open batches so that they are sent now. Returns a handle to the result of each
+    /// batch that is not yet acknowledged or failed.
     pub(super) fn close_batches(&self) -> Vec<Arc<Completion>> {
         let partitions = self.partitions.iter();
         let pending = partitions.flat_map(|partition| {
@@ -165,7 +167,8 @@ impl Topic {
         pending.collect()
     }
 
-    /// Fails the unsent batches with `why`. Each sender task ends once its window is empty.
+    /// Fails the unsent batches with the error `why`. Each partition's sender task ends once the
+    /// batches that it has already encoded have a result.
     pub(super) fn end(&self, why: &ProduceError) {
         for partition in &self.partitions {
             for batch in partition.accumulator.locked().end(why.clone()) {

@@ -21,8 +21,9 @@ use super::accumulator::Promise;
 use super::completion::Written;
 use super::split::split;
 
-/// How long a partition is guaranteed to remember a producer: 10 min, minus a margin for the
-/// request. Retrying later could duplicate the first batch of an epoch.
+/// How long a partition is guaranteed to remember a producer's sequence numbers: 10 min, minus a
+/// margin for the request to arrive. After that, retrying the first batch of a producer epoch could
+/// write it twice.
 const DEDUPLICATION_MS: i64 = 9 * 60 * 1_000;
 
 /// The producer id and epoch in a partition's batches.
@@ -57,7 +58,7 @@ impl EncodedBatch {
     }
 }
 
-/// The effect of a response on the window.
+/// What a produce response means for the partition's unacknowledged batches.
 pub(super) enum ResponseEffect {
     /// The response is for an abandoned request.
     Stale,
@@ -124,7 +125,8 @@ impl Window {
     }
 
     /// Marks the next batch as sent with correlation id `request`, and returns it. Returns `None`
-    /// while the window is draining or `in_flight_max` batches are in flight.
+    /// if `in_flight_max` batches are in flight, or if a batch has failed and the other responses
+    /// are still outstanding.
     pub(super) fn send_next(
         &mut self,
         in_flight_max: usize,
@@ -172,8 +174,9 @@ impl Window {
                 let oldest = self.batches.pop_front().expect("it was found at the front");
                 return ResponseEffect::Written(oldest, written);
             }
-            // The broker writes batches in order, so the earlier ones are written too. It will
-            // deduplicate all of them when they are resent.
+            // This batch was acknowledged while an earlier one was not. The broker writes batches
+            // in order, so the earlier ones are written too. It will deduplicate all of them when
+            // they are resent.
             Ok(_) => {
                 batch.outcome_unknown = true;
                 None
@@ -199,8 +202,8 @@ impl Window {
         self.failure.take().map_or(ResponseEffect::Draining, ResponseEffect::Drained)
     }
 
-    /// Abandons all requests in flight after the stream broke. Returns the error being drained, if
-    /// any.
+    /// Abandons all requests in flight after the stream broke. If the broker had already rejected a
+    /// batch on that stream, returns that error.
     pub(super) fn abandon(&mut self) -> Option<v1::Error> {
         for batch in &mut self.batches {
             batch.outcome_unknown |= batch.in_flight.take().is_some();

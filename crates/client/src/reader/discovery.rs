@@ -14,10 +14,11 @@ use super::Position;
 use crate::cluster::{Cluster, TopicMetadata};
 use crate::fetch::{Chunk, Credit, Fetcher, Source};
 
-/// The shortest default pause between two metadata refreshes.
+/// The base interval between checks for new partitions. A lower `metadata_age` overrides it.
 const REFRESH_PAUSE: Duration = Duration::from_secs(2);
 
-/// What each partition adds to that pause, because large topics are expensive to describe.
+/// The interval between checks for new partitions grows by this much for each partition being read,
+/// because large topics are expensive to describe.
 const REFRESH_PAUSE_PER_PARTITION: Duration = Duration::from_millis(10);
 
 /// The task that starts a fetcher for each new partition.
@@ -26,14 +27,15 @@ pub(super) struct Discovery {
     pub(super) source: Arc<Source>,
     pub(super) credit: Credit,
     pub(super) buffer_bytes: usize,
-    /// Weak, so that the reader still ends once all of its partitions have failed.
+    /// The channel that carries fetched records to the reader. This sender is weak, so that the
+    /// channel still closes once all of the reader's partitions have failed.
     pub(super) chunks: WeakUnboundedSender<Chunk>,
     /// The partitions that already have a fetcher.
     pub(super) reading: BTreeSet<TopicPartition>,
 }
 
 impl Discovery {
-    /// Follows `topics` until the reader ends or is dropped.
+    /// Checks `topics` for new partitions periodically, until the reader ends or is dropped.
     pub(super) async fn run(mut self, topics: BTreeMap<TopicName, TopicMetadata>) {
         let mut fetchers = JoinSet::new();
         while self.chunks.strong_count() > 0 {

@@ -95,7 +95,8 @@ pub struct ReadPosition {
 pub struct Reader {
     chunks: mpsc::UnboundedReceiver<Chunk>,
     current: std::vec::IntoIter<ReadRecord>,
-    /// The current chunk's share of the fetch buffer. Dropping it returns credit to the fetcher.
+    /// The space that the records in `current` take up in the fetch buffer. Dropping it lets the
+    /// leader send more.
     reading: Option<Reservation>,
     positions: BTreeMap<TopicPartition, ReadPosition>,
     /// Dropping the reader aborts these tasks.
@@ -161,7 +162,8 @@ impl Reader {
         Poll::Ready(Ok(record))
     }
 
-    /// Polls until the current chunk has a record. Returns `false` if all fetchers have finished.
+    /// Polls until a fetched record is available in `current`. Returns `false` if all fetchers have
+    /// finished.
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, ReadError>> {
         while self.current.as_slice().is_empty() {
             self.reading = None;

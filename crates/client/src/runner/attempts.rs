@@ -76,7 +76,8 @@ impl Retry {
 #[derive(Debug)]
 pub(super) struct CallPolicy {
     pub(super) retry: Retry,
-    /// The backoff between probes while a dependency is down.
+    /// The backoff between test calls (probes) to the handler while it reports that a service it
+    /// depends on is down.
     pub(super) probe: Retry,
     pub(super) breaker: Breaker,
     /// Limits the number of concurrent handler calls.
@@ -104,7 +105,8 @@ pub(super) struct Failure {
 }
 
 impl CallPolicy {
-    /// Runs `call` with retries. `enter` returns a guard for each attempt, or `None` to cancel.
+    /// Runs the handler `call` with retries. `enter` runs before each attempt: it returns a guard
+    /// to hold during the attempt, or `None` if the call is cancelled.
     pub(super) async fn attempt<P, F>(
         &self,
         clock: &dyn Clock,
@@ -135,8 +137,8 @@ impl CallPolicy {
             };
             if error.kind() == HandlerErrorKind::Unavailable {
                 if probe.is_none() {
-                    // The first caller to trip the breaker sends the probes. The others wait for it
-                    // to close.
+                    // The call that opens the circuit breaker keeps retrying, to probe whether the
+                    // dependency is back. All other calls wait for the breaker to close.
                     probe = self.breaker.trip();
                     probes = self.probe.unlimited().pauses();
                 }

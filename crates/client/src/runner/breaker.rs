@@ -1,4 +1,5 @@
-//! The circuit breaker. While a dependency is down, one handler call probes it and all others wait.
+//! The runner's circuit breaker. While a service that the handler depends on is down, one handler
+//! call keeps retrying to probe it, and all other calls wait.
 
 use std::sync::Arc;
 
@@ -10,8 +11,9 @@ pub(super) struct Breaker {
     open: Arc<watch::Sender<bool>>,
 }
 
-/// Held by the one caller that probes. Dropping it closes the breaker. If the dependency is still
-/// down, the next failure reopens it.
+/// A guard held by the one handler call that probes whether the dependency is back. Dropping it
+/// closes the circuit breaker. If the dependency is still down, the next failure reopens the
+/// breaker.
 #[derive(Debug)]
 pub(super) struct Probe {
     breaker: Breaker,

@@ -124,9 +124,10 @@ impl RunnerBuilder {
         self
     }
 
-    /// Sets the backoff between probes while a dependency is down. The default starts at 1 s and
-    /// doubles up to 8 s. The policy's retry count is ignored, and its maximum backoff is 1 min
-    /// unless set. A shorter backoff detects recovery sooner, but makes more calls.
+    /// Sets the backoff between the handler calls that probe whether a dependency is back, after
+    /// the handler has reported it as unavailable. The default starts at 1 s and doubles up to 8 s.
+    /// The policy's retry count is ignored, and its maximum backoff is 1 min unless set. A shorter
+    /// backoff detects recovery sooner, but makes more calls.
     pub fn probe(mut self, probe: Retry) -> Self {
         self.probe = probe;
         self

@@ -85,8 +85,8 @@ impl DeadLetters {
     }
 
     /// Disables the automatic creation of dead-letter topics. If one is missing, the runner fails
-    /// to start. For topics that match a pattern, it fails at the first record that needs the
-    /// missing topic.
+    /// to start. For source topics that are subscribed to by pattern, the runner instead fails at
+    /// the first record that needs the missing topic.
     #[must_use]
     pub fn must_exist(mut self) -> Self {
         self.create = false;
@@ -145,8 +145,8 @@ impl DeadLetters {
         Ok(Some(target))
     }
 
-    /// Creates a dead-letter topic whose size limit fits the records of topic `of` plus the added
-    /// headers.
+    /// Creates the dead-letter topic `topic`. `of` describes the source topic: the new topic's size
+    /// limit fits its largest records plus the added headers.
     async fn create(
         &self,
         admin: &Admin,
@@ -187,8 +187,8 @@ pub(super) struct DeadLetterWriter {
 }
 
 impl DeadLetterWriter {
-    /// Ensures that the dead-letter topics for `topics` exist. A topic that matches a pattern gets
-    /// its own with its first failed record.
+    /// Ensures that the dead-letter topics for `topics` exist. For a topic that is subscribed to by
+    /// pattern, this happens later, when its first record fails.
     pub(super) async fn open(
         dead_letters: DeadLetters,
         client: &Client,
@@ -239,8 +239,8 @@ impl DeadLetterWriter {
         failure: &Failure,
     ) -> Result<(), RunError> {
         let topic = &record.topic;
-        // A pattern can also match dead-letter topics. Don't forward their records again, which
-        // would create `.dlq.dlq` and so on without end.
+        // A subscription pattern can also match dead-letter topics. Don't forward their records
+        // again, which would create `.dlq.dlq` and so on without end.
         let is_letter = record.headers.iter().any(|it| it.name.as_str() == DEAD_LETTER_TOPIC);
         let is_dead_lettered = is_letter && self.dead_letters.contains(topic);
         if is_dead_lettered && !self.targets.locked().contains_key(topic) {
@@ -266,8 +266,9 @@ impl DeadLetterWriter {
                     warn!(topic = %target, "dead-letter topic was deleted");
                     self.ensure_target(topic).await?;
                 }
-                // Drop the value instead of failing, because the next owner would fail in the same
-                // way. The headers still locate the original record.
+                // Write the dead letter without its value instead of failing, because the
+                // partition's next owner would fail in the same way. The headers still locate the
+                // original record.
                 Err(error) if is_too_large(&error) && letter.value.is_some() => {
                     warn!(topic = %target, err = %error, "dead letter too large, omitting value");
                     letter.value = None;

@@ -31,12 +31,14 @@ pub(super) enum Grouping {
     Batches(usize),
 }
 
-/// The unit of ordering. Work in the same lane runs sequentially.
+/// A lane is a sequence of records that must be handled one call at a time: those of one key, or of
+/// one partition. Different lanes run concurrently.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Lane {
     Key(TopicPartition, Bytes),
     Partition(TopicPartition),
-    /// A record without a key needs no ordering, so it gets its own lane.
+    /// A single record without a key, which need not wait for any other record. The number makes it
+    /// unique.
     Unordered(u64),
 }
 

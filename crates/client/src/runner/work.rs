@@ -1,4 +1,5 @@
-//! Processes one unit of work: calls the handler, then marks or dead-letters the records.
+//! Processes one record or batch: calls the handler, then marks the records as processed or sends
+//! them to the dead-letter topic.
 
 use std::sync::Arc;
 
@@ -77,8 +78,8 @@ impl Shared {
             let copies = copies.collect::<Vec<_>>();
             let span = process(&self.group, &copies);
             self.call.call(copies).instrument(span).await?;
-            // Mark before the call's guard is dropped, so that a waiting revocation commits these
-            // records.
+            // Mark the records as processed while this call still counts as running. A revocation
+            // that is waiting for the call then includes them in its final commit.
             records.iter().for_each(ConsumerRecord::mark);
             self.policy.counters.handled(records.len());
             Ok(())
@@ -98,7 +99,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Registers a call for the record. Returns `None` if its partition is revoked or lost.
+    /// Counts a handler call for the record as running, until the returned guard is dropped.
+    /// Returns `None` if the record's partition is revoked or lost, or the runner is stopping.
     fn enter(&self, record: &ConsumerRecord) -> Option<CallGuard> {
         let (topic, partition) = (record.topic.clone(), record.partition);
         let guard = self.in_flight.enter(&TopicPartition { topic, partition })?;

@@ -91,8 +91,9 @@ pub(crate) fn send(record: &Record) -> Span {
     Span::none()
 }
 
-/// Creates the span for one handler call, with the first record's position as fields. With `otel`,
-/// the span is a child of a single record's sender, or is linked to the senders of a batch.
+/// Creates the span for one handler call, with the first record's position as fields. With the
+/// `otel` feature, it is a child of the span that produced the record. For a batch, it is instead
+/// linked to the spans that produced the records.
 pub(crate) fn process(group: &str, records: &[ReadRecord]) -> Span {
     let first = records.first().expect("a handler is called for records");
     // The short field names match Tidelog's logs. The dotted ones follow OpenTelemetry's

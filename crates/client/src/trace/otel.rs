@@ -17,7 +17,7 @@ pub(super) fn current() -> Option<(TraceContext, String)> {
     Some((TraceContext::new(trace_id, span_id, span.is_sampled())?, span.trace_state().header()))
 }
 
-/// Makes `span` a child of the record's sender.
+/// Makes `span` a child of the span in which the record was produced.
 pub(super) fn adopt(span: &Span, record: &ReadRecord) {
     let Some(sender) = sender(record) else { return };
     let parent = Context::new().with_remote_span_context(sender);
@@ -26,7 +26,7 @@ pub(super) fn adopt(span: &Span, record: &ReadRecord) {
     let _ = span.set_parent(parent);
 }
 
-/// Links `span` to the senders of several records.
+/// Links `span` to the spans in which the records were produced.
 pub(super) fn link(span: &Span, records: &[ReadRecord]) {
     for sender in records.iter().filter_map(sender) {
         span.add_link(sender);

@@ -19,7 +19,8 @@ pub(super) async fn fetch_pairs(
     client: &Client,
     declared: Vec<Declared>,
 ) -> Result<Vec<Pair>, Failure> {
-    // Older brokers cannot report the defaults. They only improve messages, so go on without them.
+    // Older brokers cannot report the cluster's default topic configs. The defaults only make the
+    // output more precise, so continue without them.
     let defaults = client.admin().topic_defaults().await.unwrap_or_default();
     let mut existing = BTreeMap::new();
     for declared in declared.chunks(CALL_TOPICS_MAX) {

@@ -13,9 +13,9 @@ use crate::terminal::{Column, Failure, or_dash};
 pub(super) struct Existing {
     pub(super) partitions: u32,
     pub(super) replication_factor: u32,
-    /// The configs that the topic overrides.
+    /// The configs that are set on the topic itself, rather than inherited from the defaults.
     pub(super) configs: BTreeMap<String, String>,
-    /// The value of each config if the topic doesn't set it.
+    /// The default of each config, which applies if the topic doesn't set that config.
     pub(super) inherited: BTreeMap<String, Inherited>,
 }
 
@@ -102,7 +102,8 @@ impl Pair {
         self.declared.replication_factor.map(|wanted| (current, wanted)).filter(|(a, b)| a != b)
     }
 
-    /// Returns the configs to set, and with `None` those to reset.
+    /// Returns each config that must change, with its new value, or with `None` if it must be reset
+    /// to its default.
     pub(super) fn config_changes(&self) -> Vec<(String, Option<String>)> {
         let current =
             self.existing.as_ref().map(|existing| existing.configs.clone()).unwrap_or_default();
@@ -160,7 +161,8 @@ impl Pair {
         }
     }
 
-    /// The differences that `apply` cannot resolve, one line each.
+    /// Returns an error with one line for each difference that `apply` cannot resolve: fewer
+    /// partitions, or another replication factor.
     pub(super) fn rejection(&self) -> Option<Failure> {
         let at = |reason: String| {
             Failure::new(format!(

@@ -146,7 +146,8 @@ impl Source<'_> {
         Ok(Declared { name, location, partitions, replication_factor, configs })
     }
 
-    /// Reads a positive number. It may be quoted, as templates often produce it.
+    /// Reads a positive integer. A quoted number is accepted too, because templating tools often
+    /// quote every value.
     fn count(&self, topic: &TopicName, what: &str, value: &Spanned<Value>) -> Result<u32, Failure> {
         let number = match value.get_ref() {
             Value::Integer(number) => u32::try_from(*number).ok(),

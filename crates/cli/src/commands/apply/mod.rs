@@ -91,8 +91,9 @@ fn print_warnings(color: Color, pairs: &[Pair]) {
     warn_if_ignored(color, pairs.iter().flat_map(|pair| pair.declared.configs.keys()));
 }
 
-/// Describes the changes that need confirmation. Resets need it only on a terminal: scripts rely on
-/// removing a config by deleting its line, without `-y`.
+/// Describes the changes that need confirmation. Resetting a config needs confirmation only on a
+/// terminal, because existing scripts reset configs by deleting them from the file, and don't pass
+/// `-y`.
 fn consequence(pairs: &[Pair], is_interactive: bool) -> Option<String> {
     let resets = reset_configs(pairs).filter(|_| is_interactive);
     let effects: Vec<String> = resets.into_iter().chain(added_partitions(pairs)).collect();

@@ -9,7 +9,8 @@ use super::positions::Positions;
 use super::reader::{Damage, Item, Reader};
 use crate::terminal::record::Consumed;
 
-/// The producer buffer space that each record and each header needs in addition to its bytes.
+/// The bytes that each record, and each header, takes up in the producer's buffer in addition to
+/// its own data.
 const RECORD_OVERHEAD: usize = 64;
 const HEADER_OVERHEAD: usize = 16;
 

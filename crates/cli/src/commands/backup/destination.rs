@@ -154,8 +154,9 @@ fn new_topic(import: &Import<'_>) -> NewTopic {
     accepted(&head.configs).iter().fold(new, |new, (key, value)| new.config(key, value))
 }
 
-/// The configs of a file, in a form that brokers accept. The first release allowed a max compaction
-/// lag below the min. The min took precedence then, so raising the max to it changes nothing.
+/// Returns the backup's topic configs, adjusted so that brokers accept them. Tidelog's first
+/// release allowed `max.compaction.lag.ms` to be below `min.compaction.lag.ms`, which brokers now
+/// reject. The minimum took precedence then, so raising the maximum to match it changes nothing.
 fn accepted(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     const MAX: &str = "max.compaction.lag.ms";
     let lag = |key: &str| configs.get(key)?.parse::<u64>().ok();

@@ -105,7 +105,8 @@ impl Export<'_> {
             partition: at.partition,
         };
         let partitions: Vec<_> = info.partitions.iter().map(name).collect();
-        // Fetch committed offsets before end offsets, so that no commit points past the backup.
+        // Fetch the groups' committed offsets before the end offsets, so that no committed offset
+        // is beyond the last record in the backup.
         let commits = match self.groups {
             true => groups::committed(self.client, self.topic).await?,
             false => Vec::new(),
@@ -132,7 +133,8 @@ impl Export<'_> {
                 counts[record.partition.0 as usize] += 1;
                 writer.record(&consumed(record)).map_err(&write_error)?;
                 if progress.step() {
-                    // Records may arrive without a pause, and an interrupt must still be noticed.
+                    // If records are always ready, this loop never yields. Yield here, so that
+                    // Ctrl-C is noticed.
                     tokio::task::yield_now().await;
                 }
             }
@@ -144,7 +146,8 @@ impl Export<'_> {
         Ok((end, bytes))
     }
 
-    /// Returns extra passes over the records produced since the `sparse` passes, which had gaps.
+    /// Returns a further read for each partition in `sparse` that has grown since it was read.
+    /// `sparse` lists the reads that found gaps in the offsets.
     ///
     /// Compaction may have removed a record during the export because a newer one, beyond the end of
     /// the pass, has the same key. Without the newer record, the backup would lose the key.
@@ -170,8 +173,8 @@ impl Export<'_> {
 struct Pass {
     /// The number of the partition.
     index: usize,
-    /// Where the reader starts. The first pass uses `Earliest`, in case the log start has just
-    /// moved.
+    /// Where the reader starts. A partition's first read uses `Earliest` instead of `start`, in
+    /// case retention has just moved the log start offset.
     from: Position,
     start: Offset,
     end: Offset,

@@ -35,7 +35,8 @@ use super::sums::Sum;
 
 /// The format version. Increase it for any change that an older reader would misinterpret.
 pub(crate) const VERSION: u32 = 1;
-/// A block ends when it reaches either of these limits.
+/// A block is the run of lines between two checksum lines. It ends when it reaches either of these
+/// limits.
 pub(super) const BLOCK_LINES_MAX: u64 = 1_000;
 pub(super) const BLOCK_BYTES_MAX: u64 = 1 << 20;
 /// The maximum line length, which fits a 64 MiB record in which JSON escapes every byte. It limits
@@ -89,7 +90,7 @@ pub(crate) struct Commit {
     pub(super) metadata: String,
 }
 
-/// The end marker, which summarizes the file.
+/// The last line of a backup (the end marker), which holds the totals for the whole file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct End {
@@ -101,7 +102,7 @@ pub(crate) struct End {
     pub(super) partitions: Vec<PartitionEnd>,
 }
 
-/// The end marker's summary of one partition.
+/// The summary of one partition, as stored in the last line of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PartitionEnd {
@@ -109,9 +110,9 @@ pub(crate) struct PartitionEnd {
     pub(super) partition: u32,
     /// The offset of the first record, or `end` if the partition is empty.
     pub(super) start: u64,
-    /// The offset up to which it was exported.
+    /// The offset up to which the partition was exported, exclusive.
     pub(super) end: u64,
-    /// The number of records, if gaps make it less than `end - start`.
+    /// The number of records. Set only if gaps in the offsets make it less than `end - start`.
     #[serde(rename = "records", default, skip_serializing_if = "Option::is_none")]
     pub(super) sparse_records: Option<u64>,
     /// The checksum of the partition's records.
@@ -120,8 +121,8 @@ pub(crate) struct PartitionEnd {
 }
 
 impl PartitionEnd {
-    /// Summarizes a partition that was exported up to `end`. Returns `None` if `sum` includes
-    /// records beyond `end`.
+    /// Summarizes a partition that was exported up to offset `end`. `sum` describes the exported
+    /// records, if there were any. Returns `None` if one of them is at or beyond `end`.
     pub(super) fn new(partition: u32, sum: Option<&Sum>, end: u64) -> Option<Self> {
         let Some(sum) = sum else {
             return Some(Self { partition, start: end, end, sparse_records: None, crc: Crc(0) });

@@ -132,7 +132,8 @@ pub(super) async fn commit(
             partition: PartitionId(moved.partition),
         };
         if overwrite {
-            // A commit cannot move an offset backwards, so delete the existing offsets first.
+            // A commit cannot lower a group's committed offset, so delete the existing offsets
+            // first.
             match admin.delete_group_offsets(group, moved.iter().map(at)).await {
                 Ok(results) => results.into_iter().try_for_each(|(_, result)| result)?,
                 Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}

@@ -26,7 +26,8 @@ use crate::terminal::{Failure, Globals, Interrupt, chain, shell_word};
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum size of the producer's buffer for unacked records.
 const PRODUCER_BYTES: usize = 32 << 20;
-/// The largest batch that a topic can accept. A larger record was stored compressed.
+/// The largest batch that a topic can accept. A larger record can only have been stored compressed,
+/// so the import must compress it too.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// Creates a topic from a backup file, then verifies the topic against the file.
@@ -49,7 +50,8 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
 
     let mut interrupt = Interrupt::listen()?;
     match &held {
-        // A failure here is not a partial import: another client may have created the topic.
+        // If the creation fails, don't advise the user to resume or delete the topic: another
+        // client may have created it.
         None => destination::create(&import).await?,
         Some(held) => {
             let compared = interrupt.race(import.compare_beginning(held)).await;
@@ -172,7 +174,8 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Computes the checksums of the first `held` records of each partition in the file.
+    /// Computes the checksum of the first records of each partition in the file. `held` gives the
+    /// number of records per partition.
     fn beginning(&self, held: &[u64]) -> Result<Sums, Damage> {
         let mut reader = Reader::open(self.file.lines()?)?;
         let mut sums = Sums::default();

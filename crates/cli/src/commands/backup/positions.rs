@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 /// Counts the records before each committed offset. All commits are added before any record.
 #[derive(Debug, Default)]
 pub(super) struct Positions {
-    /// By partition and committed offset: the records since the next lower committed offset.
+    /// For each partition and committed offset, the number of records between the next lower
+    /// committed offset and this one.
     between: BTreeMap<(u32, u64), u64>,
 }
 
@@ -24,7 +25,8 @@ impl Positions {
         }
     }
 
-    /// The new offset for a commit that was added.
+    /// Returns the offset in the imported topic that corresponds to the committed `offset`, which
+    /// must have been passed to `add_commit`.
     pub(super) fn translate(&self, partition: u32, offset: u64) -> u64 {
         self.between.range((partition, 0)..=(partition, offset)).map(|(_, records)| records).sum()
     }

@@ -15,7 +15,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// A bar for `total` records.
+    /// Creates a progress bar for `total` records, with the label `what`.
     pub(super) fn new(what: &'static str, total: u64) -> Self {
         Self { bar: bar(what, total), done: 0 }
     }

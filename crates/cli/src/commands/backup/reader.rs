@@ -139,8 +139,8 @@ impl<R: BufRead> Reader<R> {
             self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
             self.line += 1;
             if !read_line(&mut self.input, &mut self.buffer)? {
-                // Editors may drop the final line feed. The checksum distinguishes that from
-                // truncation.
+                // The last line has no line feed: either an editor dropped it, or the file is
+                // truncated. The checksum tells which.
                 self.buffer.push(b'\n');
                 if !self.buffer.starts_with(END) || self.check_crc().is_err() {
                     return Err(Damage::Cut { line: self.line });

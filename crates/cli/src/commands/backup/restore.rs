@@ -14,8 +14,8 @@ use crate::commands::produce::{failure, to_record};
 use crate::terminal::record::{Consumed, Input};
 use crate::terminal::{Failure, chain};
 
-/// The maximum number of records in flight. The producer's buffer limits their bytes, and this
-/// limits the memory used to track them.
+/// The maximum number of unacknowledged records. The producer's buffer already limits their total
+/// size, and this limits the memory used to track them.
 const IN_FLIGHT_MAX: usize = 64 * 1024;
 
 /// Writes the records of a backup to a topic, preserving the order within each partition.
@@ -75,7 +75,8 @@ impl<'a> Restore<'a> {
 
     async fn write(&mut self, line: u64, record: Consumed) -> Result<(), Failure> {
         let partition = record.partition.0 as usize;
-        // The reader checked the partition against the header, which also sized these vectors.
+        // Indexing cannot panic: the reader has checked the partition number against the partition
+        // count in the file's header, which is also the length of these vectors.
         let offset = self.next[partition];
         self.next[partition] += 1;
         if offset < self.held[partition] {

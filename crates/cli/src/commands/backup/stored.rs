@@ -13,7 +13,8 @@ pub(super) async fn reader(
     client: &Client,
     ranges: impl IntoIterator<Item = (TopicPartition, Position, Offset)>,
 ) -> Result<BoundedReader, Failure> {
-    // Set both `Until::End` and explicit ends, so that reading an empty range also terminates.
+    // Set `Until::End` as well as the explicit end offsets. Otherwise the reader would wait forever
+    // on a partition whose range holds no records.
     let mut reader = client.reader().until(Until::End);
     let mut ends = Vec::new();
     for (partition, start, end) in ranges {
@@ -23,7 +24,8 @@ pub(super) async fn reader(
     Ok(BoundedReader::new(reader.build().await?, Some(ends)))
 }
 
-/// Computes the checksums of the first `counts` records of each partition, starting at offset 0.
+/// Reads the topic from offset 0 and computes each partition's checksum. `counts` gives the number
+/// of records to read per partition, and `what` labels the progress bar.
 pub(super) async fn sums(
     client: &Client,
     topic: &TopicName,

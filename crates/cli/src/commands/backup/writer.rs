@@ -23,7 +23,7 @@ pub(crate) struct Writer<W> {
     bytes: u64,
     sums: Sums,
     commits: u64,
-    /// The lines and bytes written since the last block marker.
+    /// The lines and bytes written since the last `block` line, which holds a checksum.
     block_lines: u64,
     block_bytes: u64,
 }

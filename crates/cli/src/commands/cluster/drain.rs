@@ -84,8 +84,8 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
     let deadline = args.wait.map(|wait| Instant::now() + wait);
     let mut step = Step::new("draining", replicas.into());
     let mut left = replicas;
-    // The responding broker may have stale metadata, so only treat a missing drain as cancelled
-    // after seeing it once.
+    // The broker that responds may have stale metadata that doesn't show the drain yet. So conclude
+    // that the drain was cancelled only if an earlier response did show it.
     let mut was_seen = false;
     loop {
         match admin.cluster().await {

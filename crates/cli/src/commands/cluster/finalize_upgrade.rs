@@ -30,7 +30,8 @@ struct Upgrade {
     previous_level: u32,
     level: u32,
     features: Vec<FeatureView>,
-    /// The brokers that support no higher level, although other brokers do.
+    /// The brokers whose software supports no higher feature level, although that of other brokers
+    /// does.
     behind: Vec<u32>,
 }
 
@@ -59,7 +60,8 @@ pub(super) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the brokers that hold the cluster at `level`: they support no higher one, but others do.
+/// Returns the brokers that keep the cluster from going beyond feature level `level`: their
+/// software supports no higher level, although that of other brokers does.
 fn behind(cluster: &ClusterDescription, level: FeatureLevel) -> Vec<u32> {
     let newest = |broker: &BrokerDescription| {
         broker.software.as_ref().map_or(FeatureLevel::FIRST, |software| software.levels.max)

@@ -43,7 +43,7 @@ pub(crate) struct HealthView {
     answered_by: Option<u32>,
     controller: Option<u32>,
     dead_brokers: Vec<u32>,
-    /// The rebuild status of each dead broker's replicas.
+    /// For each dead broker, the progress of rebuilding its replicas on other brokers.
     outages: Vec<Outage>,
     /// How long a broker may be down before its replicas are rebuilt elsewhere, or 0 if automatic
     /// rebuilds are off. `null` if no broker is dead or the value is unknown.

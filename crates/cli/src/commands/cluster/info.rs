@@ -15,7 +15,7 @@ pub(crate) struct Info {
     version: String,
     answered_by: u32,
     feature_level: u32,
-    /// The newest level that all brokers support.
+    /// The highest feature level (like Kafka's `metadata.version`) that all brokers support.
     feature_level_common: u32,
     controller: Option<u32>,
     brokers: usize,

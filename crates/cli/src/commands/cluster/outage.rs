@@ -1,4 +1,5 @@
-//! Describes a dead broker and the rebuild of its replicas in one line.
+//! Formats the status line for a dead broker: how long it has been down, and when and where its
+//! replicas are rebuilt.
 
 use std::time::Duration;
 
@@ -13,10 +14,10 @@ use crate::terminal::{Zone, plural};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Outage {
     pub(super) broker: u32,
-    /// The minimum time that the broker has been down, or `null` if unknown.
+    /// A lower bound on how long the broker has been down, or `null` if unknown.
     pub(super) gone_ms: Option<u64>,
-    /// The time until its replicas are rebuilt, or 0 if the rebuild is due. `null` if no rebuild is
-    /// scheduled or the time is unknown.
+    /// The time until the broker's replicas are rebuilt on other brokers, or 0 if that is due now.
+    /// `null` if no rebuild is scheduled or the time is unknown.
     pub(super) rebuild_in_ms: Option<u64>,
     pub(super) draining: bool,
     pub(super) replicas: u32,

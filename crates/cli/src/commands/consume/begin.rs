@@ -26,7 +26,8 @@ pub(super) async fn reader(
         builder = builder.unavailable_timeout(within);
     }
     if args.partitions.is_empty() && args.until.is_none() {
-        // This covers partitions that are added later. The loop below overrides the existing ones.
+        // Read partitions that are added later from their beginning. The loop below sets the start
+        // positions of the existing partitions.
         for topic in &args.topics {
             builder = builder.topic(topic, Position::Earliest);
         }

@@ -13,7 +13,8 @@ pub(crate) struct BoundedReader {
 }
 
 impl BoundedReader {
-    /// Limits `reader` to `ends`, if given. The reader may also finish earlier by itself.
+    /// Wraps `reader` so that it stops at each partition's offset in `ends`, if given. The reader
+    /// may also finish earlier by itself.
     pub(crate) fn new(reader: Reader, ends: Option<Vec<(TopicPartition, Offset)>>) -> Self {
         Self { reader, ends: ends.map(Ends::new) }
     }
@@ -54,8 +55,8 @@ impl Ends {
         self.open.is_empty()
     }
 
-    /// Returns whether `offset` is before the partition's end, and closes the partition at its last
-    /// record.
+    /// Returns whether `offset` is before the partition's end offset. Marks the partition as
+    /// finished once its last record is reached.
     fn take(&mut self, partition: &TopicPartition, offset: Offset) -> bool {
         let Some(end) = self.open.get(partition).copied() else {
             return false;

@@ -12,8 +12,8 @@ use crate::connection::offsets;
 use crate::terminal::position::{From, Until};
 use crate::terminal::{Failure, Zone};
 
-/// The end offset of each partition. A partition is finished when this member has printed all
-/// records before its end, or when any member has committed that offset.
+/// The offset at which `--until` stops in each partition. A partition is finished when this group
+/// member has printed all records before that offset, or when any member has committed it.
 #[derive(Debug)]
 pub(super) struct Goal {
     ends: BTreeMap<TopicPartition, Offset>,
@@ -45,8 +45,10 @@ impl Goal {
 
     fn new(ends: Vec<(TopicPartition, Offset)>, from: &From) -> Self {
         let ends: BTreeMap<_, _> = ends.into_iter().collect();
-        // An empty partition has nothing to print. But unless the group begins at the start, wait until
-        // its position is committed, or the next run would skip the records written in between.
+        // An empty partition has nothing to print, so it counts as finished. The exception is a
+        // `--from` other than `start`: then wait until the group has committed its start position.
+        // Otherwise the next run would apply `--from` again, and skip the records written in
+        // between.
         let open = ends.iter().filter(|(_, end)| **end > Offset::ZERO || *from != From::Start);
         let open = open.map(|(partition, end)| (partition.clone(), *end)).collect();
         Self { ends, open }
@@ -69,7 +71,8 @@ impl Goal {
         self.open.is_empty()
     }
 
-    /// Records the positions of `consumer`. All records that it returned must have been printed.
+    /// Marks the partitions that `consumer` has read to their end offset as finished. Call this
+    /// only after printing all records that `consumer` has returned.
     pub(super) fn observe(&mut self, consumer: &Consumer) {
         for position in consumer.positions() {
             if let Some(next) = position.next {

@@ -24,7 +24,8 @@ const RECORDS_WAIT: Duration = Duration::from_secs(3_600);
 /// Joins the group, prints records until the requested end or a signal, then commits and leaves.
 ///
 /// A record is marked for commit only after stdout is flushed, so a crash of this process causes
-/// redelivery rather than loss. Up to 64 KiB may still be unread in a pipe, and is not redelivered.
+/// redelivery rather than loss. If stdout is a pipe and its reader dies, however, up to 64 KiB of
+/// records may be committed without having been read.
 pub(super) async fn run(
     client: &Client,
     args: &ConsumeArgs,

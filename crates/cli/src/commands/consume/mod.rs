@@ -25,8 +25,8 @@ use crate::terminal::{Failure, Globals, Interrupt};
 pub(crate) async fn run(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
     let membership = Membership::of(args, globals.zone())?;
     let client = connect(globals).await?;
-    // With `--until`, a closed stdout must not count as an interrupt: the caller has to learn
-    // whether all records were read.
+    // Without `--until`, stop as soon as the reader of stdout exits. With `--until`, don't, because
+    // the command would then report an interruption even if it had already printed every record.
     let mut interrupt = match args.until {
         None => Interrupt::listen_with_stdout()?,
         Some(_) => Interrupt::listen()?,

@@ -20,7 +20,8 @@ pub(crate) struct Sink<W: Write = Stdout> {
 
 #[derive(Debug)]
 enum Encoding {
-    /// The value and a line feed. A tombstone is an empty line; `--json` tells them apart.
+    /// The record's value and a line feed. Both a tombstone and an empty value print as an empty
+    /// line; only `--json` or a template can tell them apart.
     Value,
     Json,
     Template(Template),

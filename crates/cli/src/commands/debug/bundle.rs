@@ -16,7 +16,8 @@ use super::{cluster, data};
 use crate::commands::version;
 use crate::terminal::{Exit, Failure, Globals, Page, plural};
 
-/// The timeout for each part, so that one unresponsive broker cannot block the bundle.
+/// The timeout for collecting each part (one file in the archive), so that one unresponsive broker
+/// cannot block the whole bundle.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The README.txt included in every bundle.

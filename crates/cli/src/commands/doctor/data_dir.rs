@@ -78,7 +78,8 @@ pub(super) fn inspect(path: &Path, broker: Option<BrokerId>) -> (Vec<Finding>, O
     (findings, Some(probe))
 }
 
-/// Reports whether the directory is writable. `Ok(true)` means that it had to be created.
+/// Reports whether the directory is writable. In `seen`, `Ok(true)` means that the check had to
+/// create the directory, and `Ok(false)` that it already existed.
 fn judge(path: &Path, seen: Result<bool, &io::Error>) -> Finding {
     let path = path.display();
     match seen {

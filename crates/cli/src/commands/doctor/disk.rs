@@ -1,4 +1,5 @@
-//! Measures fdatasync latency, which every ack has to wait for.
+//! Measures the disk's fdatasync latency. A broker waits for that call before it acknowledges a
+//! write.
 
 use std::fs::File;
 use std::io;

@@ -12,7 +12,8 @@ use tidelog_types::batch::Info;
 
 use crate::terminal::{Column, Failure, Globals, Page, Zone, plural};
 
-/// A segment file.
+/// The output of `dump segment`: a summary of one segment file, with its entries and any
+/// corruption.
 #[derive(Debug, Serialize)]
 struct SegmentView {
     file: String,

@@ -94,6 +94,7 @@ async fn lags_in_compacted_topic(admin: &Admin, info: &GroupDescription) -> bool
     let behind =
         info.partitions.iter().filter(|it| matches!(it.lag, Some(Ok(lag)) if lag.records > 0));
     let topics = behind.map(|it| it.partition.topic.clone()).collect();
-    // "At most" is also true when the topics cannot be described.
+    // If the topics cannot be described, assume that they are compacted. The output then says "at
+    // most N records behind", which is true either way.
     compacted_topics(admin, topics).await.map_or(true, |compacted| !compacted.is_empty())
 }

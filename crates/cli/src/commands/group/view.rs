@@ -13,7 +13,7 @@ pub(crate) struct GroupView {
     group: String,
     state: &'static str,
     epoch: u32,
-    /// The broker that leads the group's coordinator.
+    /// The broker that currently acts as the group's coordinator.
     coordinator: Option<u32>,
     members: Vec<MemberView>,
 }

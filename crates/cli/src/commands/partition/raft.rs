@@ -83,8 +83,8 @@ pub(crate) async fn describe_all(client: &Client) -> Result<Vec<RaftGroupView>, 
     let names = admin.list_topics().await?.into_iter().map(|topic| topic.name);
     let mut on: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
     for (name, topic) in admin.describe_topics(names).await? {
-        // Skip a topic that was just deleted or cannot be described: the bundle's topic section
-        // reports it.
+        // Skip a topic that was just deleted or cannot be described. `debug bundle`, the only
+        // caller, reports that error in cluster/topics.json.
         for info in topic.iter().flat_map(|topic| &topic.partitions) {
             for replica in &info.replicas {
                 let partition = TopicPartition { topic: name.clone(), partition: info.partition };

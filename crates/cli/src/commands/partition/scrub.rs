@@ -15,8 +15,9 @@ use crate::terminal::{Column, Exit, Failure, Globals, Page, chain};
 /// Effectively no timeout: a replica may fill a whole disk, and the user can press Ctrl-C.
 const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// One replica's scrub result. `mended` lists repaired corruption, `stepped_out` the corruption
-/// that caused a quarantine, and `left` the corruption that remains.
+/// The result of verifying one replica's checksums. `mended` lists the corruption that was
+/// repaired, `stepped_out` the corruption that took the replica out of service until it is
+/// repaired, and `left` the corruption that remains.
 #[derive(Debug, Serialize)]
 struct ScrubResult {
     broker: u32,

@@ -17,16 +17,20 @@ pub(super) enum Encoding {
 /// How a line becomes a record.
 #[derive(Clone, Debug)]
 pub(super) enum LineFormat {
-    /// The line is the value. The other fields come from the template.
+    /// The line is the value. The key, headers and partition are copied from the given record,
+    /// which is built from the flags.
     Value(Input),
-    /// The line is a key, the separator and a value. The other fields come from the template.
+    /// The line is a key, the given separator and a value. The headers and partition are copied
+    /// from the given record, which is built from the flags.
     Keyed(Input, Vec<u8>),
-    /// The input is JSON records. `partition` and `repartition` override their partitions.
+    /// The input is JSON records. `partition` replaces the partition that a record names, and
+    /// `repartition` discards it.
     Json { partition: Option<PartitionId>, repartition: bool },
 }
 
 impl LineFormat {
-    /// Whether `line` is a blank line between keyed records. Without a key, it is an empty value.
+    /// Whether to skip `line` because it is blank. This applies only with `-K`: otherwise a blank
+    /// line is a record with an empty value.
     pub(super) fn skips(&self, line: &[u8]) -> bool {
         let Self::Keyed(_, separator) = self else { return false };
         line.trim_ascii().is_empty() && find(line, separator).is_none()

@@ -81,7 +81,8 @@ impl<'a> Records<'a> {
             return Ok(Some(line));
         }
         line.pop_if(|byte| *byte == b'\r');
-        // Concatenated files have a BOM wherever one of them starts.
+        // If several files were concatenated, each may start with a byte order mark (BOM), so check
+        // every line for one.
         if line.starts_with(BOM) {
             line.drain(..BOM.len());
         }
@@ -107,7 +108,7 @@ impl<'a> Records<'a> {
     }
 }
 
-/// Whether `bytes` are text, as opposed to binary data, with carriage returns in it.
+/// Whether `bytes` contain a carriage return and look like text rather than binary data.
 fn has_cr_line_ends(bytes: &[u8]) -> bool {
     let is_text = |text: &str| !text.contains(|c: char| c.is_control() && !c.is_whitespace());
     bytes.contains(&b'\r') && std::str::from_utf8(bytes).is_ok_and(is_text)

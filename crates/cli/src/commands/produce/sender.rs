@@ -15,8 +15,8 @@ use crate::connection::unknown_partition;
 use crate::terminal::record::Input;
 use crate::terminal::{Exit, Failure, Interrupt, Output, chain, plural};
 
-/// The maximum number of records in flight. The producer's buffer bounds their bytes, and this
-/// bounds the per-record state kept here.
+/// The maximum number of unacknowledged records. The producer's buffer already limits their total
+/// size, and this limits the memory used to track them.
 const IN_FLIGHT_MAX: usize = 64 * 1024;
 
 /// Sends records to one topic.
@@ -135,7 +135,7 @@ impl RecordSender {
     fn print(&self, written: &RecordMetadata) -> io::Result<()> {
         let (partition, offset) = (written.partition.0, written.offset.0);
         match writeln!(io::stdout(), r#"{{"partition":{partition},"offset":{offset}}}"#) {
-            // The reader of the acknowledgements has exited. Keep producing anyway.
+            // The process that reads our stdout has exited. Keep producing anyway.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             written => written,
         }

@@ -9,8 +9,8 @@ use super::line_format::{Encoding, LineFormat};
 use super::records::{Numbered, Records};
 use crate::terminal::Failure;
 
-/// The maximum records per chunk. Larger chunks use more memory, and smaller ones cause more
-/// wakeups.
+/// The maximum number of records that the stdin thread passes to the producer at once. Larger
+/// chunks use more memory, and smaller ones wake the producer more often.
 const CHUNK_RECORDS_MAX: usize = 1024;
 const CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// The number of chunks that may be queued for the producer.
@@ -39,7 +39,8 @@ fn pump(input: impl Read, line_format: &LineFormat, encoding: Encoding, chunks: 
     let sent =
         Records::new(input, line_format, encoding).and_then(|records| read_chunks(records, chunks));
     if let Err(failure) = sent {
-        // If the receiver is gone, it has a failure of its own to report.
+        // Ignore a failed send: the receiver is dropped only after the command has already failed
+        // or was interrupted.
         let _ = chunks.blocking_send(Chunk { records: Vec::new(), error: Some(failure) });
     }
 }

@@ -52,7 +52,8 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks all live brokers at once, and skips those that fail: other replicas report the size.
+/// Asks all live brokers for the sizes of their replicas concurrently. A broker that fails is
+/// skipped, because a partition's other replicas also report its size.
 async fn replica_sizes(admin: &Admin) -> Result<ReplicaSizes, Failure> {
     let ask = async |broker: BrokerDescription| {
         let response = timeout(SIZES_TIMEOUT, admin.replica_sizes(&broker.address)).await;

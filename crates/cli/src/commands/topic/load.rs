@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use super::view::{ConfigView, PartitionView, TopicView};
 use crate::terminal::Failure;
 
-/// The timeout for one broker's offsets. Late ones are omitted, so that an offline partition does
-/// not block the description.
+/// The timeout for fetching offsets from one broker. Offsets that arrive later are omitted, so that
+/// an offline partition does not block the output.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One description or error per topic name.
@@ -99,7 +99,8 @@ async fn offsets(
     responses.filter_map(|(name, listed)| Some((name, listed.ok()?.offset))).collect()
 }
 
-/// Returns the quarantined replicas on live brokers, omitting brokers that don't respond in time.
+/// Returns the replicas that live brokers have taken out of service because of corruption or a disk
+/// failure. Skips brokers that don't respond in time.
 async fn out_of_service(admin: &Admin) -> BTreeSet<(u32, TopicPartition)> {
     let Ok(Ok(cluster)) = timeout(OFFSETS_TIMEOUT, admin.cluster()).await else {
         return BTreeSet::new();

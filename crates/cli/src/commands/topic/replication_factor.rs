@@ -86,7 +86,9 @@ async fn wait_until_settled(admin: &Admin, args: &SetReplicationFactorArgs) -> R
     }
 }
 
-/// Checks the number of replicas too: a broker with stale metadata shows the old ones as settled.
+/// Returns whether every partition has finished moving. This also checks the number of replicas,
+/// because a broker with stale metadata doesn't know of the change yet and shows no move in
+/// progress.
 async fn is_settled(
     admin: &Admin,
     args: &SetReplicationFactorArgs,

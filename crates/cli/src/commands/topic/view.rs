@@ -25,7 +25,8 @@ pub(crate) struct PartitionView {
     pub(crate) leader_epoch: Option<i32>,
     pub(crate) replicas: Vec<u32>,
     pub(crate) live_replicas: Vec<u32>,
-    /// Replicas on live brokers that are quarantined until they are repaired.
+    /// Replicas whose broker is alive, but that are out of service until their corruption or disk
+    /// failure is repaired.
     pub(crate) out_of_service: Vec<u32>,
     pub(crate) joining: Vec<u32>,
     pub(crate) leaving: Vec<u32>,
@@ -91,7 +92,8 @@ impl PartitionView {
         self.live_replicas.len() < self.replicas.len()
     }
 
-    /// Formats the live replicas, followed by the quarantined ones: `1,2 (3 out)`.
+    /// Formats the live replicas, followed by those that are out of service for repair: `1,2 (3
+    /// out)`.
     pub(crate) fn live(&self) -> String {
         match &self.out_of_service[..] {
             [] => ids(&self.live_replicas),

@@ -14,8 +14,9 @@ use tidelog_types::{Offset, TopicPartition};
 use super::{compacted_topics, list};
 use crate::terminal::Failure;
 
-/// Up to this count, every topic is searched: one that is not compacted now may have gaps from an
-/// earlier policy or an import. Above it, only compacted topics are worth reading twice.
+/// If at most this many records are requested, the search runs on every topic, because a topic that
+/// is not compacted now may still have gaps from an earlier cleanup policy or an import. For more
+/// records it runs only on compacted topics, because the search reads every record an extra time.
 const ALWAYS_SEARCH_MAX: u64 = 10_000;
 
 /// How many partitions are searched concurrently.
@@ -46,7 +47,8 @@ pub(crate) async fn last_records(
     stream::iter(ranges).buffered(CONCURRENCY).try_collect().await
 }
 
-/// The offset at which the last `count` records of `log` begin.
+/// Returns the offset at which the last `count` records begin. `log` is the partition's range of
+/// offsets.
 async fn search(
     client: &Client,
     partition: &TopicPartition,

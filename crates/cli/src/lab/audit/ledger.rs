@@ -25,8 +25,8 @@ pub struct Ledger {
 impl Ledger {
     /// Checks the acks and the earlier reads against the final read.
     ///
-    /// `expected` returns the fingerprint that a record should have. It is used for records that
-    /// were stored but never acked.
+    /// `expected` returns the hash that a record's content should have. It is needed for records
+    /// that were stored but never acked, because no ack holds their hash.
     ///
     /// Sorts the lists in place and allocates about 24 more bytes per record.
     pub fn check(&mut self, expected: impl Fn(super::RecordId) -> u64) -> Verdict {

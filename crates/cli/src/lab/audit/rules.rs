@@ -17,7 +17,8 @@ pub(super) fn locations(reads: &[Read]) -> Vec<Location> {
     locations
 }
 
-/// P3, P6: the final read of each partition starts at 0 and returns every offset once, in order.
+/// Checks that the final read of each partition starts at offset 0 and returns every offset once,
+/// in order (guarantees P3 and P6 in `docs/guarantees.md`).
 pub(super) fn density(reads: &[Read], verdict: &mut Verdict) {
     let mut next: HashMap<PartitionId, Offset> = HashMap::new();
     for read in reads {
@@ -26,7 +27,8 @@ pub(super) fn density(reads: &[Read], verdict: &mut Verdict) {
     }
 }
 
-/// P6: a reader may start at any offset, but must then see every later offset once, in order.
+/// Checks that a reader, which may start at any offset, then sees every later offset once and in
+/// order (guarantee P6 in `docs/guarantees.md`).
 pub(super) fn continuity(seen: &[Read], verdict: &mut Verdict) {
     let Some(first) = seen.first() else { return };
     let mut next = first.offset;
@@ -47,7 +49,7 @@ fn follow(next: &mut Offset, read: &Read, verdict: &mut Verdict) {
     *next = found.next();
 }
 
-/// P7: no record is stored twice.
+/// Checks that no record is stored twice (guarantee P7 in `docs/guarantees.md`).
 pub(super) fn uniqueness(locations: &[Location], verdict: &mut Verdict) {
     for pair in locations.windows(2) {
         let ((first, p1, o1), (second, p2, o2)) = (pair[0], pair[1]);
@@ -59,7 +61,8 @@ pub(super) fn uniqueness(locations: &[Location], verdict: &mut Verdict) {
     }
 }
 
-/// P1, P2: every acked record is stored unchanged at the acked partition and offset.
+/// Checks that every acked record is stored unchanged at the acked partition and offset (guarantees
+/// P1 and P2 in `docs/guarantees.md`).
 pub(super) fn durability(
     acks: &[Ack],
     reads: &[Read],
@@ -84,7 +87,8 @@ pub(super) fn durability(
     }
 }
 
-/// Every record that was read or acked was also sent, and unacked records are stored unchanged.
+/// Checks that every record that was read or acked was also sent, and that records stored without
+/// an ack have the content that was sent.
 pub(super) fn origin(
     sent: &[u64],
     acks: &[Ack],
@@ -122,7 +126,8 @@ pub(super) fn origin(
     }
 }
 
-/// P4: each partition holds a producer's records in send order, and a key stays in one partition.
+/// Checks that each partition holds a producer's records in send order, and that a key stays in one
+/// partition (guarantee P4 in `docs/guarantees.md`).
 pub(super) fn producer_order(reads: &[Read], verdict: &mut Verdict) {
     let mut newest: HashMap<(u32, PartitionId), u64> = HashMap::new();
     let mut homes: HashMap<u64, PartitionId> = HashMap::new();
@@ -149,7 +154,8 @@ pub(super) fn producer_order(reads: &[Read], verdict: &mut Verdict) {
     }
 }
 
-/// P3: if one send to a partition completed before another began, it has the lower offset.
+/// Checks that if one send to a partition completed before another began, it has the lower offset
+/// (guarantee P3 in `docs/guarantees.md`).
 ///
 /// `acks` is sorted by partition and offset. No send may have completed before a send with a lower
 /// offset began, so it is enough to track the latest start time in each partition.
@@ -178,7 +184,8 @@ pub(super) fn time_order(acks: &[Ack], verdict: &mut Verdict) {
     }
 }
 
-/// P2, P5: the records that a reader saw during the run match the final read.
+/// Checks that the records that a reader saw during the run match the final read (guarantees P2 and
+/// P5 in `docs/guarantees.md`).
 pub(super) fn permanence(seen: &[Read], reads: &[Read], verdict: &mut Verdict) {
     for sighting in seen {
         let (partition, offset) = (sighting.partition, sighting.offset);

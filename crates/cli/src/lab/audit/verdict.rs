@@ -74,7 +74,8 @@ impl Verdict {
             + self.retracted
     }
 
-    /// Counts `count` faults of one kind, described by `sentence`.
+    /// Adds `count` violations of the kind `fault`. `sentence` builds their description, and is
+    /// called only while there is room for another example.
     pub(super) fn add_fault(
         &mut self,
         fault: Fault,

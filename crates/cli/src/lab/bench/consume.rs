@@ -99,7 +99,8 @@ async fn read_new_topic(
     Ok(measured)
 }
 
-/// Reads until the end, or until all clients together have `wanted` records.
+/// Reads the topic to its end, or until the clients together have read `wanted` records. `total` is
+/// the expected count, for the progress bar.
 async fn measure(
     globals: &Globals,
     topic: &Topic,

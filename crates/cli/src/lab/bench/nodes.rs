@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of partitions per request, chosen to stay within the broker's limit.
 const PARTITIONS_PER_REQUEST: usize = 500;
 
-/// A partition and its Raft group.
+/// A partition, and the state of its Raft group as its leader reports it.
 type Leader = (TopicPartition, RaftDescription);
 
 /// Runs `work` in an empty directory until it finishes or Ctrl-C is pressed. A temporary directory
@@ -190,8 +190,8 @@ pub(super) async fn serving(
         Ok(info.partitions.len() == topic.partitions as usize && leaders.all(led))
     })
     .await?;
-    // A new client fetches all leaders at once. Listing offsets then proves that each leader has
-    // been confirmed by a quorum.
+    // Use a new client, which has no stale leaders cached. Listing offsets then proves that every
+    // leader is serving, because a leader responds only once a quorum has confirmed it.
     let client = connect(globals, cluster).await?;
     topic.offsets(&client, OffsetAt::Latest).await.map(drop)
 }

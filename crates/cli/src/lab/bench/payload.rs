@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::{Rng, RngCore};
 
-/// The number of distinct random values, so that records in a batch do not compress together.
+/// The number of distinct random values. Using many keeps a batch from compressing well because of
+/// repeated values.
 const PAYLOADS: usize = 64;
 
-/// The total size of the distinct text values. It spans many batches, so that no batch repeats a
-/// value.
+/// The total size of the pool of distinct text values. It is much larger than a batch, so that no
+/// batch contains the same value twice.
 const TEXT_BYTES: usize = 16 << 20;
 
 /// A pool of pregenerated values that is cheap to clone.
@@ -42,7 +43,8 @@ impl Payloads {
             text.truncate(bytes);
             text.into()
         };
-        // An odd count, so that each partition gets all values when records go round-robin.
+        // Use an odd number of values. Records go to the partitions round-robin, so with an even
+        // number, each partition could see only a few of the values.
         let count = (TEXT_BYTES / bytes.max(100)).max(PAYLOADS) | 1;
         Self((0..count).map(|_| payload()).collect())
     }
@@ -69,10 +71,10 @@ pub(super) struct Stamp {
 }
 
 impl Stamp {
-    /// The size of a stamp, and so the minimum size of a stamped value.
+    /// The size of the encoded record id, and so the minimum size of a value that carries one.
     pub(super) const BYTES: u32 = 20;
 
-    /// Returns a value that starts with this stamp.
+    /// Returns a value from `payloads` whose first bytes are replaced by this record id.
     pub(super) fn on(&self, payloads: &Payloads) -> Bytes {
         let payload = payloads.of(self.number);
         let rest = &payload[Self::BYTES as usize..];
@@ -85,8 +87,8 @@ impl Stamp {
         value.into()
     }
 
-    /// Parses the stamp of a value. Any value that is long enough parses, so callers must check
-    /// `run`.
+    /// Parses the record id at the start of a value. Any value that is long enough parses, so
+    /// callers must check that `run` is the id of their own run.
     pub(super) fn read(value: &[u8]) -> Option<Self> {
         let (run, rest) = value.split_first_chunk()?;
         let (client, rest) = rest.split_first_chunk()?;

@@ -44,7 +44,7 @@ impl Workload for Payloads {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
     begun: Instant,
-    /// The number of records to send per tick, or `None` for no rate limit.
+    /// The number of records to send per tick (one millisecond), or `None` for no rate limit.
     per_tick: Option<f64>,
 }
 
@@ -201,7 +201,8 @@ impl<C: Workload> Source<C> {
         Ok(self.workload)
     }
 
-    /// Builds a record. Clients send on the same ticks, so each starts at a different partition.
+    /// Builds a record. All clients send at the same instants, so each starts its round-robin at a
+    /// different partition to spread the load.
     fn record(&mut self, number: u64) -> (Record, u64) {
         let Topic { name, partitions } = &self.plan.topic;
         let partition = (number + u64::from(self.number)) % u64::from(*partitions);

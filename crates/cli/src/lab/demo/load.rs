@@ -17,14 +17,14 @@ use crate::lab::audit::file::AckWriter;
 use crate::lab::audit::{Ack, RecordId};
 use crate::terminal::progress::Step;
 
-/// The maximum records in flight per producer. Four producers keep thousands in flight per
-/// partition.
+/// The maximum number of unacked records per producer. With the default of four producers, each
+/// partition has thousands of records in flight when its leader is killed.
 const IN_FLIGHT_MAX: u64 = 8_192;
 
 /// The interval between progress updates.
 pub(super) const REDRAW_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The configuration of a load.
+/// The settings of the producers that send the demo's orders.
 #[derive(Clone, Debug)]
 pub struct LoadSetup {
     /// The bootstrap addresses.
@@ -151,9 +151,9 @@ impl Load {
     }
 }
 
-/// Returns the per-producer limit that keeps at most an eighth of all records in flight. This
-/// ensures that records remain to be sent at the halfway point, when the leader is killed, and that
-/// each user's partition is known by then.
+/// Returns the limit on unacked records per producer, chosen so that at most an eighth of all
+/// records are in flight. Records then remain to be sent at the halfway point, when the leader is
+/// killed, and acks have shown by then which partition each key maps to.
 pub(super) fn in_flight_max(args: &Args) -> usize {
     let share = args.records / u64::from(args.producers) / 8;
     share.clamp(1, IN_FLIGHT_MAX) as usize
@@ -184,8 +184,8 @@ struct Sent {
     hash: u64,
     bytes: u64,
     invoked_us: u64,
-    /// The partition whose in-flight count includes this record, or `None` if the user's partition
-    /// was not yet known.
+    /// The partition whose in-flight count includes this record, or `None` if no ack had yet shown
+    /// which partition the record's key maps to.
     counted: Option<PartitionId>,
 }
 

@@ -19,14 +19,15 @@ pub struct Report {
     pub holds: bool,
     /// Sends that ended with an error.
     pub failed: u64,
-    /// The first of those errors.
+    /// The messages of the first few send errors.
     pub failures: Vec<String>,
     /// The leader that was killed under load, flattened into the JSON object. `None` with
     /// `--existing`.
     #[serde(flatten)]
     pub kill: Option<Kill>,
-    /// The longest gap between consecutive acks. It covers the killed leader's partition from the
-    /// last ack before the kill, or all partitions if no broker was killed.
+    /// The longest time between two consecutive acks of a partition. If a leader was killed, only
+    /// its partition is measured, starting at the last ack before the kill. Otherwise all
+    /// partitions are.
     pub gap_ms_max: f64,
     /// Acked records per second, including the failover pause.
     pub records_per_s: f64,

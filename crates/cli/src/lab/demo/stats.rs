@@ -24,8 +24,8 @@ pub struct LoadStats {
     failures: Mutex<Vec<String>>,
     ended_producers: AtomicU64,
     partitions: Box<[Partition]>,
-    /// Each user's partition, learned from acks. This allows counting in-flight records per
-    /// partition without depending on the client's partitioner.
+    /// The partition that each user id (the record key) maps to, learned from acks. This allows
+    /// counting in-flight records per partition without depending on the client's partitioner.
     user_partitions: Box<[AtomicU32]>,
     changed: Notify,
 }
@@ -37,7 +37,7 @@ struct Partition {
     last_ack_us: AtomicU64,
     /// The longest gap between consecutive acks that ended after `watched_us`.
     gap_us_max: AtomicU64,
-    /// When gap tracking started, or zero if it is off.
+    /// When the measurement of gaps between acks started, or zero if it has not.
     watched_us: AtomicU64,
 }
 
@@ -152,7 +152,8 @@ impl LoadStats {
         self.changed.notify_waiters();
     }
 
-    /// Returns a user's partition, which is known once one of the user's records has been acked.
+    /// Returns the partition that a user id (the record key) maps to. It is known once a record
+    /// with that key has been acked.
     pub(super) fn user_partition(&self, user: u32) -> Option<PartitionId> {
         let user_partition = self.user_partitions[user as usize].load(Ordering::Relaxed);
         (user_partition != UNKNOWN).then_some(PartitionId(user_partition))

@@ -13,7 +13,7 @@ use crate::lab::local::{Broker, LocalCluster, Scraper};
 /// The scrape interval. Syncs between the last scrape and a kill are not counted.
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Watches the counters of every broker of a cluster.
+/// A background task that periodically scrapes the fsync counters of every broker.
 #[derive(Debug)]
 pub(super) struct SyncWatch {
     task: JoinHandle<Vec<Count>>,

@@ -26,7 +26,7 @@ const TAIL_BYTES: u64 = 2048;
 /// The IP address and ports that a broker listens on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerPorts {
-    /// The IP address. It is 127.0.0.1 unless each broker has its own network.
+    /// The IP address. It is 127.0.0.1 unless a test runs each broker in its own network namespace.
     pub host: Ipv4Addr,
     /// The gRPC port for clients.
     pub client: u16,
@@ -90,7 +90,7 @@ impl Broker {
         Self::write(id, setup, initial.collect(), Vec::new())
     }
 
-    /// Configures a broker that joins an existing cluster through `seeds`.
+    /// Configures a broker that joins an existing cluster by contacting the brokers in `seeds`.
     pub(super) fn join(id: u32, setup: &Setup, seeds: &[BrokerPorts]) -> Result<Self, Error> {
         let seeds = seeds.iter().map(|ports| ports.address(ports.internal));
         Self::write(id, setup, Vec::new(), seeds.collect())

@@ -8,8 +8,9 @@ use std::time::SystemTime;
 
 use super::Error;
 
-/// The range lies below the ephemeral ports (from 32768 on Linux, 49152 elsewhere). Otherwise an
-/// outgoing connection could take a stopped broker's port, or connect to itself.
+/// The range of ports to search. It lies below the ephemeral ports (from 32768 on Linux, 49152
+/// elsewhere). Otherwise an outgoing connection could take a stopped broker's port, or connect to
+/// itself.
 const FROM: u16 = 10_000;
 const TO: u16 = 32_000;
 

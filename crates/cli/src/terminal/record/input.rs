@@ -1,4 +1,5 @@
-//! Parses a record for `produce --json`: our own format, and what people and other tools write.
+//! Parses a record for `produce --json`. It accepts the output of `consume --json`, hand-written
+//! JSON, and the output of rpk and kcat.
 //!
 //! ```json
 //! {"key":"u1","value":{"type":"OrderCreated"},"headers":{"trace":"a1"},"timestamp":1798311220}
@@ -57,7 +58,8 @@ struct Fields<'a> {
     timestamp: Option<&'a RawValue>,
     #[serde(borrow)]
     partition: Option<&'a RawValue>,
-    // Where a consumer read the record. These fields don't affect what is produced.
+    // Consumers print these fields to show where a record came from. They are accepted, but are not
+    // copied to the produced record.
     topic: Option<IgnoredAny>,
     offset: Option<IgnoredAny>,
     #[serde(rename = "tstype")]
@@ -72,14 +74,15 @@ fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<&'de RawValue>,
 }
 
 impl Fields<'_> {
-    /// The timestamp, if a consumer printed the record with a number. That is always milliseconds,
-    /// and a copy of the record must keep it however unlikely it looks.
+    /// Returns the timestamp if it is a number and the record also has an `offset`, which shows
+    /// that a consumer tool printed it. Such a number is always in milliseconds, so its unit must
+    /// not be guessed from its digits.
     fn consumed_ms(&self) -> Option<i64> {
         self.offset.and(self.timestamp)?.get().parse().ok()
     }
 
     fn value(&self) -> Result<Option<Bytes>, String> {
-        // rpk prints a tombstone without the field.
+        // rpk prints a tombstone by omitting the `value` field.
         let from_rpk = || self.topic.and(self.partition).and(self.consumed_ms()).is_some();
         match self.value {
             Some(value) => bytes(value),
@@ -166,7 +169,7 @@ impl<'de> Visitor<'de> for HeadersVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Headers, A::Error> {
         let mut headers = Vec::new();
         while let Some((name, json)) = map.next_entry::<String, &RawValue>()? {
-            // A list repeats the header, as in kcat's map format.
+            // An array of values means that the header occurs once per value, as kcat prints it.
             let values = serde_json::from_str(json.get()).unwrap_or_else(|_| vec![json]);
             for value in values {
                 headers.push((name.clone(), bytes(value).map_err(de::Error::custom)?));

@@ -83,7 +83,8 @@ impl Splitter {
                 self.depth += 1;
                 true
             }
-            // A brace anywhere else means that the previous line lacks its closing one.
+            // An opening brace in any other position starts a new record, so the previous record
+            // lacks its closing brace.
             b'{' => false,
             _ if starts => false,
             b'[' => {

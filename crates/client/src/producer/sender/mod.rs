@@ -95,8 +95,8 @@ impl Sender {
             }
         };
         let ended = ProduceError::new(error.clone(), false);
-        // If another partition already dropped the topic, don't repeat it: the name may be in use
-        // again.
+        // If another partition's task has already removed the topic from the producer, don't do it
+        // again: a new topic may have the same name by now.
         if self.topic_error().is_none() {
             let (topic, partition) = (&self.name.topic, self.name.partition.0);
             warn!(%topic, partition, err = %error, "topic can no longer be written to");
@@ -110,7 +110,8 @@ impl Sender {
         }
     }
 
-    /// Returns the error with which the whole topic was dropped, if it was.
+    /// Returns the error that made the producer stop writing to the whole topic, such as its
+    /// deletion, if there was one.
     fn topic_error(&self) -> Option<Error> {
         match self.partition.accumulator.locked().ended()?.failure() {
             ProduceFailure::Client(error) => Some(error.clone()),
@@ -127,8 +128,8 @@ impl Sender {
             if let Some(error) = self.topic_error() {
                 return Err(Ended(error));
             }
-            // Stop connecting while idle, but let an epoch bump finish. If it restarted for each
-            // record, it could make every record time out.
+            // With no batch to send, stop connecting to the leader, but let a producer epoch bump
+            // finish. If the bump started over for each new record, every record could time out.
             if self.to_replace.is_none() || self.session.is_none() {
                 self.preparing = None;
             }
@@ -167,7 +168,8 @@ impl Sender {
         Ok(())
     }
 
-    /// Encodes ready batches until the window is full.
+    /// Encodes the batches that are ready to send, until the partition has the maximum number of
+    /// unacknowledged batches.
     fn encode(&mut self) {
         let now = Instant::now();
         while self.has_space() {
@@ -176,8 +178,8 @@ impl Sender {
             let PendingBatch { builder, opened, promise } = batch;
             let records = builder.count();
             match builder.finish(self.core.config.codec(), Some(self.window.next_claim())) {
-                // This single record exceeds the protocol's limit. Sending it would break the
-                // stream that all partitions share.
+                // A batch this large holds a single record, which exceeds the protocol's limit.
+                // Sending it would break the stream that all partitions on the broker share.
                 Ok(bytes) if bytes.len() > BATCH_BYTES_MAX => {
                     let (bytes, bytes_max) = (bytes.len(), BATCH_BYTES_MAX);
                     let failure = ProduceFailure::TooLarge { bytes, bytes_max };
@@ -246,8 +248,8 @@ impl Sender {
             for batch in self.window.take_all() {
                 fail(batch, ProduceFailure::Encode(error.clone()));
             }
-            // The sequence numbers now include the failed batches, so the epoch must be bumped
-            // again.
+            // The failed batches have used up sequence numbers that will never be sent, so the
+            // producer epoch must be bumped again.
             self.to_replace = Some(identity);
         }
     }

@@ -38,8 +38,9 @@ impl Sender {
         }
     }
 
-    /// Fails a batch that the partition may no longer be able to deduplicate. This can happen after
-    /// a system suspend, or with a long delivery timeout.
+    /// Fails a batch whose retry could be written twice, because so much time has passed that the
+    /// partition's leader may have forgotten this producer. This can happen after the machine was
+    /// suspended, or with a long delivery timeout.
     pub(super) fn expire_unsafe_retries(&mut self) {
         if self.window.is_past_deduplication(self.core.cluster.environment().clock.now()) {
             let last = self.last_error.locked().clone();
@@ -48,10 +49,10 @@ impl Sender {
         }
     }
 
-    /// Fails `failed`, which leaves a gap in the sequence, and bumps the producer epoch (KIP-360).
-    /// Batches that may already be written fail too, because resending them with new sequence
-    /// numbers could duplicate them. The rest are sent under the new epoch, which fences the old
-    /// one.
+    /// Reports `reason` for the batches in `failed`, and bumps the producer epoch, because they
+    /// leave a gap in the sequence numbers (KIP-360). Batches that may already be written fail too,
+    /// because resending them with new sequence numbers could duplicate them. The rest are sent
+    /// under the new epoch, after which the leader rejects the old one.
     fn fail_and_bump_epoch(
         &mut self,
         failed: impl IntoIterator<Item = EncodedBatch>,
@@ -64,8 +65,8 @@ impl Sender {
             fail(batch, reason.clone());
         }
         if self.to_replace.is_some() && self.preparing.is_some() {
-            // An epoch bump is already in progress. Restarting it for each failed batch could
-            // starve it.
+            // An epoch bump is already in progress. If it started over for each failed batch, it
+            // might never finish.
             return;
         }
         let to_replace = self.window.identity();

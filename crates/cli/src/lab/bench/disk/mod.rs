@@ -3,8 +3,8 @@
 //! Three processes write the same random data concurrently, like three replicas sharing a disk, and
 //! call `fdatasync` after every write. The reported throughput is per process, which is an upper
 //! bound on the produce throughput of such a cluster. Each configuration first appends to new files
-//! and then overwrites them. Overwriting models recycled segments, which need no block allocation
-//! or size update. Each file is written by its own thread.
+//! and then overwrites them. Overwriting models a broker that reuses old segment files, which need
+//! no block allocation or size update. Each file is written by its own thread.
 
 mod writer;
 mod writers;

@@ -41,7 +41,7 @@ const CLIENTS: u32 = 2;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for a restarted broker to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
-/// The number of new acks that show that the partition is available again.
+/// After this many new acks, the partition counts as available again.
 const ACKS: usize = 3;
 /// The maximum lag, in log entries, at which a follower under load counts as in sync.
 const LAG_ENTRIES_MAX: u64 = 64;
@@ -169,7 +169,8 @@ async fn measure(globals: &Globals, args: &FailoverArgs, dir: &Path) -> Result<R
     })
 }
 
-/// Runs one round. All replicas are in sync before and after it.
+/// Kills or freezes the leader of partition 0, measures the failover, and brings the broker back.
+/// All replicas are in sync before and after.
 async fn lose_leader(
     cluster: &mut LocalCluster,
     client: &Client,

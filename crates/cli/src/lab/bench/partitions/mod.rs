@@ -2,7 +2,8 @@
 //!
 //! The benchmark starts a local cluster and measures, in order: the time to create the topic; each
 //! broker's idle CPU and memory; disk space and open files per replica; the latency of the first
-//! write to a quiesced partition; and the recovery time when a broker is killed and restarted.
+//! write to an idle partition, which has stopped its Raft heartbeats; and the recovery time when a
+//! broker is killed and restarted.
 
 mod scenario;
 mod usage;
@@ -49,7 +50,7 @@ struct Report {
     idle_s: u32,
     /// The startup time of a single broker with no topics.
     empty_ready_ms: f64,
-    /// That broker's resident memory, in MiB.
+    /// The resident memory of a single broker with no topics, in MiB.
     empty_rss_mib: f64,
     /// The time from the create request until the topic exists.
     create_ms: f64,
@@ -61,15 +62,17 @@ struct Report {
     disk_bytes_per_replica: f64,
     /// The files and sockets that the topic keeps open per replica.
     open_files_per_replica: f64,
-    /// The number of quiesced partitions that were written to, one at a time.
+    /// The number of idle partitions that each received one record, to measure the latency of a
+    /// first write.
     first_writes: u32,
-    /// The latency of those writes.
+    /// The latency of the first write to an idle partition.
     #[serde(flatten)]
     first_write: Percentiles,
     killed_broker: u32,
     /// The number of partitions that the killed broker led.
     leaders_lost: u32,
-    /// The time from SIGKILL until all of those partitions have a new serving leader.
+    /// The time from SIGKILL until every partition that the killed broker led has a new leader that
+    /// serves requests.
     leaders_again_ms: f64,
     /// The time from the broker's restart until it is ready and all its replicas are in sync.
     in_sync_ms: f64,

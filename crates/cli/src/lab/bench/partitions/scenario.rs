@@ -18,7 +18,7 @@ use crate::terminal::{Failure, Globals};
 
 /// How long to wait for all partitions to elect leaders, or for a broker to catch up.
 const TIMEOUT: Duration = Duration::from_secs(900);
-/// The maximum number of quiesced partitions to write to.
+/// The maximum number of idle partitions on which the latency of a first write is measured.
 const FIRST_WRITES: u32 = 100;
 
 /// Runs the whole measurement below `dir`.

@@ -16,16 +16,18 @@ use super::super::payload::Payloads;
 use super::super::progress::Counter;
 use super::super::topic::REPLICAS;
 
-/// The size of each write, equal to a log entry of a hot partition.
+/// The size of each write. It matches a typical log entry of the partition that is written at full
+/// speed.
 const WRITE_BYTES: u32 = 512 * 1024;
 
-/// Appends to and syncs one file per replica, matching the bytes that the hot partition wrote.
+/// Appends to and syncs one plain file per replica. It writes as many bytes as the hot-partition
+/// workload did, but without going through a broker.
 #[derive(Clone)]
 pub(super) struct Bystander {
     /// The directory for the files. They are never deleted during the benchmark, because discarding
     /// their blocks could stall the disk in the next run.
     dir: PathBuf,
-    /// The total that the hot partition has written in all rounds.
+    /// The bytes that the hot-partition workload has written in all rounds so far.
     hot: Arc<Counter>,
     turn: Duration,
     payloads: Payloads,
@@ -36,8 +38,9 @@ impl Bystander {
         Self { dir: dir.to_owned(), hot, turn, payloads: Payloads::random(WRITE_BYTES) }
     }
 
-    /// Catches up with the hot partition's total, spreading the writes over one run. Adds the bytes
-    /// written per file to `written`. Returns only on error.
+    /// Writes until this workload has written as many bytes as the hot-partition workload,
+    /// spreading the writes evenly over one measurement. Adds the bytes written per file to
+    /// `written`. Returns only on error.
     pub(super) async fn write(&self, written: &Counter) -> io::Result<()> {
         let remaining = self.hot.bytes().saturating_sub(written.bytes());
         let writes = u32::try_from(remaining / u64::from(WRITE_BYTES)).unwrap_or(u32::MAX).max(1);

@@ -36,7 +36,7 @@ const SLOW_CONSUMER_DELAY: Duration = Duration::from_millis(200);
 /// The nice value for competing clients, which is the lowest priority.
 const LOWEST_PRIORITY: i32 = 19;
 
-/// A workload that competes with the foreground load.
+/// A workload that competes for resources with the light produce load whose latency is measured.
 #[derive(Clone)]
 pub(super) struct Pressure {
     kind: Kind,
@@ -54,7 +54,8 @@ enum Kind {
     ColdReads(Stored),
     /// A producer that writes to one partition of another topic as fast as possible.
     HotPartition(Topic),
-    /// A control that writes as many bytes as the hot partition directly to the disk.
+    /// A baseline for `HotPartition`: writes the same number of bytes directly to the disk, without
+    /// a broker.
     Bystander(Bystander),
 }
 

@@ -90,13 +90,14 @@ struct Report {
     seconds: u64,
     read_rate_max_mib: u32,
     partition_rate_max_mib: u32,
-    /// Whether the brokers throttled background work. False with `--no-throttling`.
+    /// Whether the brokers throttled disk reads and bulk writes in favor of small writes. False
+    /// with `--no-throttling`.
     gives_way: bool,
     /// One entry per competing workload. The first is the baseline without competition.
     beside: Vec<Beside>,
 }
 
-/// The ack latency of the foreground load alongside one competing workload, over all rounds.
+/// The ack latency of the measured produce load while one competing workload runs, over all rounds.
 #[derive(Debug, Serialize)]
 struct Beside {
     pressure: &'static str,
@@ -106,7 +107,7 @@ struct Beside {
     latency: Percentiles,
     /// The median of the per-round p99 latencies. Unlike `p99_ms`, it is robust to a single stall.
     round_p99_ms: f64,
-    /// `round_p99_ms` relative to the baseline.
+    /// `round_p99_ms` divided by the same figure without a competing workload.
     p99_ratio: f64,
 }
 
