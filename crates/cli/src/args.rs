@@ -48,9 +48,9 @@ pub(crate) enum Command {
     /// Create, list, describe, configure and delete topics
     #[command(subcommand)]
     Topic(TopicSubcommand),
-    /// Create and update topics to match a file
+    /// Create and update topics to match those declared in a TOML file
     Apply(apply::ApplyArgs),
-    /// Show how topics differ from a file
+    /// Show how the cluster's topics differ from those declared in a TOML file
     Diff(apply::DiffArgs),
     /// Produce records from stdin, one value per line
     Produce(produce::ProduceArgs),
@@ -67,7 +67,7 @@ pub(crate) enum Command {
     /// Inspect, move and repair partitions
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
-    /// Save clusters under names and switch between them
+    /// Save cluster addresses as named contexts, and switch between them
     #[command(subcommand)]
     Context(context::ContextCommand),
     /// Collect diagnostics for a bug report

@@ -19,14 +19,16 @@ const NAME_BYTES_MAX: usize = 64;
 /// Save clusters under names and switch between them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
-    /// Save a cluster under a name; the first context becomes the current one
+    /// Save a cluster's addresses as a named context; the first one saved becomes the current
+    /// context
     Add(AddArgs),
     /// List all contexts
     #[command(visible_alias = "ls")]
     List,
     /// Set the current context
     Use(NameArgs),
-    /// Show a context, or without a name, which cluster commands use and why
+    /// Show a context; without a name, show which cluster is currently selected, and by what
+    /// setting
     Show(ShowArgs),
     /// Delete a context; the cluster is not affected
     #[command(visible_alias = "rm")]

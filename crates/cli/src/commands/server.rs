@@ -172,7 +172,7 @@ fn start_failure(error: &StartError) -> Failure {
         ),
         StartError::Locked(_) => failure.next_step("stop that process, or choose another data_dir"),
         StartError::DataDir { .. } => {
-            failure.next_step("make it writable, or choose another data_dir")
+            failure.next_step("make the directory writable, or choose another data_dir")
         }
         _ => failure,
     }

@@ -97,7 +97,7 @@ impl Admin {
         if results.iter().all(Option::is_none) && !failed.is_empty() {
             return Err(best_error(failed));
         }
-        let missing = || Err(Error::protocol(ANY_BROKER, "no result for an item"));
+        let missing = || Err(Error::protocol(ANY_BROKER, "a requested topic is omitted"));
         Ok(results.into_iter().map(|result| result.unwrap_or_else(missing)).collect())
     }
 

@@ -233,7 +233,7 @@ impl Admin {
         let results = response.results.into_iter().map(|result| match result.result {
             Some(Outcome::Before(before)) => Ok(Offset::from_wire(before.offset)),
             Some(Outcome::Error(error)) => Err(BrokerError::new(ANY_BROKER, error).into()),
-            None => Err(Error::protocol(ANY_BROKER, "no result for a partition")),
+            None => Err(Error::protocol(ANY_BROKER, "a requested partition is omitted")),
         });
         Ok(results.collect())
     }

@@ -168,7 +168,7 @@ impl Admin {
             }
             sleep(pause).await;
         }
-        let missing = || Err(Error::protocol(ANY_BROKER, "no result for an item"));
+        let missing = || Err(Error::protocol(ANY_BROKER, "a requested partition is omitted"));
         results.into_iter().map(|result| result.unwrap_or_else(missing)).collect()
     }
 

@@ -82,7 +82,7 @@ impl Admin {
                 timestamp: (found.time_ms >= 0).then_some(Timestamp(found.time_ms)),
             }),
             Some(Listed::Error(error)) => Err(BrokerError::new(address, error).into()),
-            None => Err(Error::protocol(address, "no result for an item")),
+            None => Err(Error::protocol(address, "it lacks the result for a requested partition")),
         };
         let results = self.by_leader(&partitions, within, call, read).await;
         partitions.into_iter().zip(results).collect()

@@ -122,7 +122,7 @@ impl Admin {
         let read = |address: &str, result| match result {
             Some(Transferred::Leader(hint)) => Ok(hint),
             Some(Transferred::Error(error)) => Err(BrokerError::new(address, error).into()),
-            None => Err(Error::protocol(address, "no result for an item")),
+            None => Err(Error::protocol(address, "it lacks the result for a requested partition")),
         };
         let results = self.by_leader(&partitions, within, call, read).await;
         let results = partitions.into_iter().zip(results).map(|(partition, leader)| {
@@ -185,6 +185,6 @@ fn read_raft(address: &str, result: DescribedRaft) -> Result<RaftDescription, Er
     match result {
         Some(Described::Raft(raft)) => RaftDescription::from_proto(address, raft),
         Some(Described::Error(error)) => Err(BrokerError::new(address, error).into()),
-        None => Err(Error::protocol(address, "no result for an item")),
+        None => Err(Error::protocol(address, "it lacks the result for a requested partition")),
     }
 }

@@ -148,7 +148,7 @@ impl OldBrokers {
                 return status;
             }
             if seen.fetch_add(1, Ordering::Relaxed) + 1 < brokers {
-                return Status::unavailable("its version does not support this request");
+                return Status::unavailable("the broker's version does not support this request");
             }
             let message = "the brokers' version does not support this request: upgrade them first";
             v1::Error::new(ErrorCode::Unsupported, message).into()

@@ -71,7 +71,7 @@ impl Admin {
                 Ok(None)
             }
             Some(Outcome::Error(error)) => Err(BrokerError::new(ANY_BROKER, error).into()),
-            None => Err(Error::protocol(ANY_BROKER, "no result for a topic")),
+            None => Err(Error::protocol(ANY_BROKER, "it lacks the result for a requested topic")),
         };
         let results = self.at_controller(names.len(), call, read).await?;
         let mut created = Vec::with_capacity(names.len());
@@ -124,7 +124,7 @@ impl Admin {
             call.boxed()
         };
         let mut results = self.at_controller(1, call, |error, _| done(error)).await?;
-        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "no result for the topic")))
+        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "the topic is omitted")))
     }
 
     /// Deletes topics and all their records. If a response is lost and the retry finds that a topic
@@ -200,7 +200,7 @@ impl Admin {
             call.boxed()
         };
         let mut results = self.at_controller(1, call, |error, _| done(error)).await?;
-        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "no result for the topic")))
+        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "the topic is omitted")))
     }
 
     /// Describes topics with their partitions and configs. Duplicate names are ignored.
@@ -253,7 +253,9 @@ impl Admin {
             match description {
                 Some(Err(Error::UnknownTopic { .. })) if Instant::now() < deadline => {}
                 Some(description) => return description,
-                None => return Err(Error::protocol(ANY_BROKER, "no result for the topic")),
+                None => {
+                    return Err(Error::protocol(ANY_BROKER, "the topic is omitted"));
+                }
             }
             sleep(backoff.next()).await;
         }
@@ -323,6 +325,6 @@ fn read_description(
             Err(Error::UnknownTopic { topic: topic.clone() })
         }
         Some(Described::Error(error)) => Err(BrokerError::new(ANY_BROKER, error).into()),
-        None => Err(Error::protocol(ANY_BROKER, "no result for a topic")),
+        None => Err(Error::protocol(ANY_BROKER, "it lacks the result for a requested topic")),
     }
 }

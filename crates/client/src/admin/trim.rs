@@ -39,7 +39,7 @@ impl Admin {
         let read = |address: &str, result| match result {
             Some(Trimmed::LogStart(start)) => offset(address, start),
             Some(Trimmed::Error(error)) => Err(BrokerError::new(address, error).into()),
-            None => Err(Error::protocol(address, "no result for an item")),
+            None => Err(Error::protocol(address, "it lacks the result for a requested partition")),
         };
         let results = self.by_leader(&partitions, within, call, read).await;
         partitions.into_iter().zip(results).collect()

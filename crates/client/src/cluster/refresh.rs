@@ -203,7 +203,7 @@ impl Cluster {
                 Ok(())
             }
             Some(Described::Error(error)) => Err(BrokerError::new(address, error).into()),
-            None => Err(Error::protocol(address, "no result for the topic")),
+            None => Err(Error::protocol(address, "it lacks the metadata of the requested topic")),
         }
     }
 }

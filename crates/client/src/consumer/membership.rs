@@ -77,7 +77,7 @@ async fn join_and_rejoin(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>
         let (member, uncommitted) = (core.member(), core.first_uncommitted());
         let lost = core.lose_all();
         if !lost.is_empty() {
-            warn!(group = %core.calls.group(), partitions = lost.len(), "partitions lost");
+            warn!(group = %core.calls.group(), partitions = lost.len(), "consumer lost its partitions because its group membership ended");
             core.listener.lost(&lost).await;
         }
         if heartbeater.has_joined() {
@@ -132,7 +132,7 @@ async fn commit_last(core: &Core) -> Result<(), CommitError> {
     owned.iter().for_each(|cursor| cursor.stop());
     let outcome = core.commit_marked(&owned, LEAVE_TIMEOUT).await;
     if let Err(error) = &outcome {
-        warn!(group = %core.calls.group(), err = %error, "final commit failed");
+        warn!(group = %core.calls.group(), err = %error, "cannot commit offsets before leaving the group");
     }
     outcome
 }
@@ -311,7 +311,7 @@ impl<'a> Membership<'a> {
         match &self.target {
             Some(old) if new.revision < old.revision => {
                 let reason = format!(
-                    "stale assignment revision {} (current: {})",
+                    "the coordinator sent an outdated assignment (version {}, already have {})",
                     new.revision, old.revision
                 );
                 Err(Error::unavailable(ANY_BROKER, reason))

@@ -30,7 +30,7 @@ pub(super) async fn reconcile(core: Arc<Core>) -> Step {
     if !changes.revoked.is_empty() {
         info!(%group, partitions = changes.revoked.len(), "partitions revoked");
         if let Err(error) = release(&core, &changes.revoked).await {
-            warn!(%group, err = %error, "final commit failed, records will be redelivered");
+            warn!(%group, err = %error, "cannot commit revoked partitions, records will be redelivered");
         }
     }
     if changes.freed || !changes.revoked.is_empty() {
@@ -61,7 +61,7 @@ pub(super) async fn release_all(core: Arc<Core>) -> Step {
 async fn lose(core: &Core, reassigned: &[TopicPartition]) {
     if !reassigned.is_empty() {
         let (group, partitions) = (core.calls.group(), reassigned.len());
-        info!(%group, partitions, "partitions were reset or reassigned");
+        info!(%group, partitions, "consumer lost partitions that were reassigned or had their offsets reset");
         core.listener.lost(reassigned).await;
     }
 }

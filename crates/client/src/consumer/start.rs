@@ -123,7 +123,9 @@ impl Core {
                 // The lookup that began when the partition was assigned may have finished first.
                 Ok(_) if cursor.committed().is_some() => {}
                 Ok(listed) => commits.push(Commit::new(Arc::clone(cursor), listed.offset.into())),
-                Err(err) => warn!(%group, %partition, %err, "cannot commit the initial position"),
+                Err(err) => {
+                    warn!(%group, %partition, %err, "cannot commit the start offset")
+                }
             }
         }
         self.commit(commits, within).await
@@ -189,7 +191,7 @@ impl Core {
                 return;
             }
             let cursors: Vec<_> = found.iter().map(|first| Arc::clone(&first.cursor)).collect();
-            let reason = format!("cannot commit the initial position: {error}");
+            let reason = format!("cannot commit the group's start offset: {error}");
             retry.pause(&self, &cursors, Error::unavailable(ANY_BROKER, reason)).await;
         }
     }

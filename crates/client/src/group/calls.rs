@@ -99,7 +99,7 @@ impl GroupClient {
                     error.maybe_written |= retried;
                     Err(BrokerError::new(ANY_BROKER, error).into())
                 }
-                None => Err(Error::protocol(ANY_BROKER, "no result for an offset")),
+                None => Err(Error::protocol(ANY_BROKER, "it lacks the result of an offset commit")),
             }));
         }
         Ok(results)

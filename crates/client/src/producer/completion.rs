@@ -110,7 +110,7 @@ impl Completion {
 ///
 /// Dropping it does not cancel the write. Polling it after it has resolved returns the same result
 /// again.
-#[must_use = "the record is sent regardless, but only the delivery reports whether it was written"]
+#[must_use = "the record is sent regardless: await this to learn whether it was written"]
 pub struct Delivery {
     completion: Arc<Completion>,
     /// The record's index in its batch.

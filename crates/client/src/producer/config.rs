@@ -103,7 +103,7 @@ impl Config {
             Compression::Snappy => cfg!(feature = "snappy"),
         };
         if !compiled {
-            let reason = "needs the Cargo feature of that name";
+            let reason = "this codec is not compiled in: enable its Cargo feature";
             return Err(invalid("compression.type", self.codec().name(), reason));
         }
         Ok(())

@@ -33,7 +33,7 @@ pub enum ProduceFailure {
     #[error(transparent)]
     Client(#[from] Error),
     /// The delivery timeout expired.
-    #[error("not acknowledged within {} ms{}", .after.as_millis(), last_error_suffix(.last))]
+    #[error("the record was not acknowledged within {} ms{}", .after.as_millis(), last_error_suffix(.last))]
     TimedOut {
         /// The delivery timeout.
         after: Duration,
@@ -59,7 +59,10 @@ pub enum ProduceFailure {
     Encode(#[source] BatchError),
     /// The partition lost this producer's state while the batch was in flight, so a retry could
     /// write a duplicate.
-    #[error("the partition no longer has this producer's sequence number, so a retry is not safe")]
+    #[error(
+        "the partition no longer has this producer's sequence number, so a retry could \
+         write a duplicate"
+    )]
     SequenceLost(#[source] Error),
     /// The broker recognized the batch as a duplicate, but no longer remembers its offset.
     #[error("the record was written, but its offset is no longer known")]
@@ -138,7 +141,7 @@ impl ProduceError {
 impl fmt::Display for ProduceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.inner.reason.fmt(f)?;
-        if self.inner.maybe_written { f.write_str(" (maybe written)") } else { Ok(()) }
+        if self.inner.maybe_written { f.write_str(" (may have been written)") } else { Ok(()) }
     }
 }
 

@@ -93,9 +93,9 @@ pub(super) async fn init_producer(
                 let identity = identity.map(|(id, epoch)| Identity { id, epoch });
                 // If we reused the old id and epoch, the broker would discard new batches as
                 // duplicates.
-                return identity
-                    .filter(|identity| Some(*identity) != to_replace)
-                    .ok_or_else(|| Error::protocol(ANY_BROKER, "no new producer id or epoch"));
+                return identity.filter(|identity| Some(*identity) != to_replace).ok_or_else(
+                    || Error::protocol(ANY_BROKER, "it lacks a new producer id or epoch"),
+                );
             }
             Err(error) if error.is_retriable() => on_error(error),
             Err(error) => return Err(error),

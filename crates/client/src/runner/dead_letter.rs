@@ -244,7 +244,7 @@ impl DeadLetterWriter {
         let is_letter = record.headers.iter().any(|it| it.name.as_str() == DEAD_LETTER_TOPIC);
         let is_dead_lettered = is_letter && self.dead_letters.contains(topic);
         if is_dead_lettered && !self.targets.locked().contains_key(topic) {
-            warn!(%topic, offset = record.offset.0, "handler failed on a dead letter, skipping it");
+            warn!(%topic, offset = record.offset.0, "handler failed on a record from a dead-letter topic, skipping the record");
             return Ok(());
         }
         let Some(target) = &self.target(topic).await? else {
@@ -270,7 +270,7 @@ impl DeadLetterWriter {
                 // partition's next owner would fail in the same way. The headers still locate the
                 // original record.
                 Err(error) if is_too_large(&error) && letter.value.is_some() => {
-                    warn!(topic = %target, err = %error, "dead letter too large, omitting value");
+                    warn!(topic = %target, err = %error, "record is too large for the dead-letter topic, writing it without its value");
                     letter.value = None;
                 }
                 Err(error) if error.is_retriable() => {

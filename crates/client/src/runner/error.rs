@@ -40,7 +40,7 @@ pub enum RunError {
         source: ProduceError,
     },
     /// The runner's task panicked or was cancelled, or its consumer ended unexpectedly.
-    #[error("the runner stopped unexpectedly")]
+    #[error("the task that runs the record handler stopped unexpectedly")]
     Lost,
 }
 

@@ -24,9 +24,10 @@ fn text(key: &str, value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Integer(number) => Ok(number.to_string()),
-        Value::Float(number) if may_have_thousands_separator(key, *number) => {
-            Err(format!("the value of {key:?} is ambiguous: write it without a decimal point"))
-        }
+        Value::Float(number) if may_have_thousands_separator(key, *number) => Err(format!(
+            "the value of {key:?} is ambiguous: the dot may be a thousands separator, so write the \
+             number without it"
+        )),
         Value::Float(number) => Ok(number.to_string()),
         Value::Boolean(flag) => Ok(flag.to_string()),
         Value::Array(items) if !items.is_empty() => {

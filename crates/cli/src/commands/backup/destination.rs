@@ -90,7 +90,7 @@ async fn count_imported(import: &Import<'_>, count: usize) -> Result<Vec<u64>, F
         if start.0 > 0 {
             return Err(not_resumable(
                 name,
-                &format!("partition {number} begins at offset {start}"),
+                &format!("partition {number} begins at offset {start} instead of 0"),
             ));
         }
         if end.0 > records {

@@ -167,7 +167,7 @@ impl Import<'_> {
         let same = |sums: &Sums, partition| sums.of(partition).map(|sum| (sum.records, sum.crc));
         for partition in (0..held.len() as u32).map(PartitionId) {
             if same(&wanted, partition) != same(&stored, partition) {
-                let differ = format!("partition {partition} holds different records");
+                let differ = format!("partition {partition} holds different records than the file");
                 return Err(destination::not_resumable(self.topic, &differ));
             }
         }

@@ -90,7 +90,7 @@ impl<R: BufRead> Reader<R> {
     /// Fails if the header is invalid or has an unsupported version.
     pub(crate) fn open(mut input: R) -> Result<Self, Damage> {
         #[derive(Deserialize)]
-        #[serde(expecting = "an object with tidelog_backup")]
+        #[serde(expecting = "a JSON object with the field tidelog_backup")]
         struct Version {
             tidelog_backup: u32,
         }
@@ -214,7 +214,7 @@ impl<R: BufRead> Reader<R> {
         match self.sums.records() {
             records if records == block => Ok(()),
             records => Err(self.malformed(format!(
-                "the block marker expects {block} records, but {records} were read"
+                "this checksum line should follow {block} records, but follows {records}"
             ))),
         }
     }

@@ -21,8 +21,10 @@ impl Source {
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         if is_stdio(path) {
             if io::stdin().is_terminal() {
-                return Err(Failure::usage("stdin is a terminal")
-                    .next_step("pipe a backup into the command, or name a file"));
+                return Err(Failure::usage(
+                    "cannot read a backup from stdin, because stdin is a terminal",
+                )
+                .next_step("pipe a backup into the command, or name a file"));
             }
             return Self::spool(io::stdin().lock());
         }

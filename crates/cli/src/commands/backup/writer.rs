@@ -93,7 +93,9 @@ impl<W: Write> Writer<W> {
 
     fn partition_end(&self, partition: PartitionId, end: Offset) -> io::Result<PartitionEnd> {
         PartitionEnd::new(partition.0, self.sums.of(partition), end.0).ok_or_else(|| {
-            io::Error::other(format!("partition {partition} was read beyond its end {end}"))
+            io::Error::other(format!(
+                "partition {partition} has records beyond the end offset {end}"
+            ))
         })
     }
 

@@ -13,7 +13,8 @@ use crate::terminal::{Column, Failure, Globals, Page, confirm, ids};
 /// Arguments of `cluster finalize-upgrade`.
 #[derive(Args, Debug)]
 pub(crate) struct FinalizeUpgradeArgs {
-    /// Target feature level; the default is the highest that all brokers support
+    /// Feature level (like Kafka's metadata.version) to raise the cluster to; the default is the
+    /// highest that all brokers support
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     level: Option<u32>,
     /// Show the features that would be enabled without changing anything
@@ -114,7 +115,7 @@ impl Upgrade {
             return match self.behind.is_empty() {
                 true => page,
                 false => page.sentence(format!(
-                    "brokers that support no higher level: {}",
+                    "to go higher, first upgrade these brokers: {}",
                     ids(&self.behind)
                 )),
             };

@@ -34,7 +34,7 @@ struct Changed {
 }
 
 const COLUMNS: &[Column] =
-    &[Column::number("BROKER"), Column::text("FILTER"), Column::text("BEFORE")];
+    &[Column::number("BROKER"), Column::text("FILTER"), Column::text("PREVIOUS-FILTER")];
 
 /// Changes the log filter of each selected broker in turn.
 pub(super) async fn run(globals: &Globals, args: &LogLevelArgs) -> Result<ExitCode, Failure> {
@@ -71,7 +71,8 @@ async fn change(
     filter: &str,
 ) -> Result<String, Failure> {
     let listener = broker.listeners.iter().find(|listener| listener.name == "client");
-    let listener = listener.ok_or_else(|| Failure::new("no client listener is registered"))?;
+    let listener = listener
+        .ok_or_else(|| Failure::new("the broker has not registered an address for clients"))?;
     let address = HostPort { host: listener.host.clone(), port: listener.port };
     Ok(client.admin().set_log_level(&address.to_string(), filter).await?)
 }

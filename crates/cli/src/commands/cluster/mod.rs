@@ -40,7 +40,8 @@ pub(crate) enum ClusterCommand {
     Remove(remove::RemoveArgs),
     /// Spread replicas and leaders evenly across the brokers
     Rebalance(rebalance::RebalanceArgs),
-    /// Raise the feature level after upgrading all brokers; this cannot be undone
+    /// Enable new features after upgrading all brokers, by raising the cluster's feature level
+    /// (like Kafka's metadata.version); this cannot be undone
     FinalizeUpgrade(finalize_upgrade::FinalizeUpgradeArgs),
     /// Change the log filter of running brokers
     LogLevel(log_level::LogLevelArgs),

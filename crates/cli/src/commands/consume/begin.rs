@@ -91,7 +91,7 @@ pub(super) async fn ends(
     if time > now() {
         let problem = format!("--until {} is in the future", zone.show(time));
         return Err(Failure::usage(problem)
-            .next_step("omit it to follow new records, and stop with Ctrl-C"));
+            .next_step("omit --until to follow new records, and stop with Ctrl-C"));
     }
     let ends = offsets::list(client, partitions, OffsetAt::Timestamp(time)).await?;
     Ok(partitions.iter().cloned().zip(ends).collect())

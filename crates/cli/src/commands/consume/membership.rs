@@ -33,7 +33,7 @@ impl Membership {
             return Err(Failure::usage(
                 "--partition cannot be used with --group, because the group assigns the partitions",
             )
-            .next_step("omit one of them"));
+            .next_step("omit either --partition or --group"));
         }
         Ok(Some(Self {
             group: group_name(group)?,

@@ -25,8 +25,9 @@ use crate::terminal::{Failure, Globals, Interrupt};
 pub(crate) async fn run(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
     let membership = Membership::of(args, globals.zone())?;
     let client = connect(globals).await?;
-    // Without `--until`, stop as soon as the reader of stdout exits. With `--until`, don't, because
-    // the command would then report an interruption even if it had already printed every record.
+    // Without `--until`, treat a closed stdout like Ctrl-C, so that `| head` ends an idle command.
+    // With `--until`, don't: the exit code must say whether all records were read, and an interrupt
+    // is reported as a failure to read them.
     let mut interrupt = match args.until {
         None => Interrupt::listen_with_stdout()?,
         Some(_) => Interrupt::listen()?,

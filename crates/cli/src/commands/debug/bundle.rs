@@ -124,7 +124,7 @@ impl Bundle {
                 self.archive
                     .add(&format!("{name}.error.txt"), line.as_bytes())
                     .map_err(not_written)?;
-                eprintln!("{name}: missing: {reason}");
+                eprintln!("{name}: could not be collected: {reason}");
                 self.missing.push(Missing { part: name, reason });
             }
         }

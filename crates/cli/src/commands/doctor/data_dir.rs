@@ -100,17 +100,16 @@ fn judge_lock(seen: Result<(), LockError>) -> Finding {
             Finding::fail(LOCK, chain(&error), "stop that process, or choose another data_dir")
         }
         Err(error) => {
-            Finding::fail(LOCK, chain(&error), "make the file writable for the broker's user")
+            Finding::fail(LOCK, chain(&error), "make the lock file writable for the broker's user")
         }
     }
 }
 
 fn judge_identity(seen: Result<Option<Identity>, IdentityError>) -> Finding {
     match seen {
-        Ok(None) => Finding::ok(
-            IDENTITY,
-            "the data directory is empty, so the broker will start as a new one",
-        ),
+        Ok(None) => {
+            Finding::ok(IDENTITY, "the data directory is empty, so this will start as a new broker")
+        }
         Ok(Some(identity)) => {
             let broker = identity.node().broker;
             Finding::ok(IDENTITY, format!("broker {broker} of cluster {}", identity.cluster_id))

@@ -96,7 +96,9 @@ fn judge_kind(kind: Option<String>) -> Finding {
 fn judge_space(free: Result<u64, String>, free_min: u64) -> Finding {
     let free = match free {
         Ok(free) => free,
-        Err(error) => return Finding::note(SPACE, format!("unknown: {error}"), "check it with df"),
+        Err(error) => {
+            return Finding::note(SPACE, format!("unknown: {error}"), "check it with df");
+        }
     };
     let seen = format!("{} free, storage.free_min is {}", size(free), size(free_min));
     match free {

@@ -65,12 +65,13 @@ fn judge(tried: Vec<Result<(), String>>, joins: bool) -> Finding {
         true => Finding::warn(
             CHECK,
             seen,
-            "a joining broker needs a running seed: start one, or check the network and firewall",
+            "to join the cluster, this broker must reach one of the brokers in `seeds`: start one, \
+             or check the network and firewall",
         ),
         false => Finding::note(
             CHECK,
             seen,
-            "they may not be running yet; if they are, check the network and firewall",
+            "those brokers may not be running yet; if they are, check the network and firewall",
         ),
     }
 }

@@ -71,7 +71,7 @@ struct BatchView {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::number("POSITION"),
+    Column::number("FILE-POSITION"),
     Column::number("INDEX"),
     Column::number("TERM"),
     Column::text("KIND"),
@@ -81,9 +81,9 @@ const COLUMNS: &[Column] = &[
     Column::text("TIME"),
     Column::text("PRODUCER").only_wide(),
     Column::text("CODEC").only_wide(),
-    Column::number("ORDINAL").only_wide(),
-    Column::number("SYNCED-END").only_wide(),
-    Column::text("CHAIN").only_wide(),
+    Column::number("SEQUENCE-IN-TERM").only_wide(),
+    Column::number("FIRST-UNSYNCED-INDEX").only_wide(),
+    Column::text("CHAINED-CRC").only_wide(),
 ];
 
 pub(super) fn run(globals: &Globals, file: &Path, verify: bool) -> Result<ExitCode, Failure> {

@@ -23,11 +23,11 @@ pub(crate) struct VoteView {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::text("GROUP"),
+    Column::text("RAFT-GROUP"),
     Column::number("TERM"),
     Column::text("VOTED-FOR"),
-    Column::number("COMMIT"),
-    Column::number("MARK"),
+    Column::number("COMMIT-INDEX"),
+    Column::number("SYNCED-BELOW-INDEX"),
     Column::text("STATUS"),
 ];
 

@@ -19,7 +19,7 @@ pub(crate) fn instance_id(text: &str) -> Result<InstanceId, Failure> {
 fn invalid_id(error: &dyn Display) -> Failure {
     // Don't print the ID: it may be very long or contain control characters.
     Failure::usage(format!("{error} ({})", ErrorCode::InvalidGroupId))
-        .next_step("choose 1 to 255 bytes without control characters")
+        .next_step("choose an ID of 1 to 255 bytes without control characters")
 }
 
 #[cfg(test)]

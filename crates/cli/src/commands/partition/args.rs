@@ -83,10 +83,10 @@ pub(crate) struct ScrubArgs {
     /// The partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     pub(crate) partition: TopicPartition,
-    /// Scrub only the replica on this broker
+    /// Verify and repair only the replica on this broker
     #[arg(long, value_name = "BROKER")]
     pub(crate) broker: Option<u32>,
-    /// Read limit per replica in MB/s [default: unlimited]
+    /// Maximum rate at which each replica is read from disk, in MB/s [default: unlimited]
     #[arg(long, value_name = "MB")]
     pub(crate) rate: Option<u32>,
 }
@@ -98,7 +98,7 @@ pub(crate) struct UnsafeRecoverArgs {
     #[arg(value_name = "TOPIC/PARTITION", value_parser = topic_partition)]
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     pub(crate) partitions: Vec<TopicPartition>,
-    /// Recover everything that has lost its quorum and has a replica on the --from broker,
+    /// Recover every partition that has lost its quorum and has a replica on the --from broker,
     /// including the cluster's internal Raft groups
     #[arg(long)]
     pub(crate) all: bool,

@@ -48,7 +48,7 @@ struct RaftGroupReport {
 
 pub(super) async fn run(globals: &Globals, args: &UnsafeRecoverArgs) -> Result<ExitCode, Failure> {
     if globals.yes && args.lost.is_empty() && !args.dry_run {
-        let failure = Failure::usage("-y requires stating which brokers are lost");
+        let failure = Failure::usage("with -y, you must state which brokers are permanently lost");
         return Err(failure.next_step("list them with --lost, such as --lost 2,3"));
     }
     let client = connect(globals).await?;

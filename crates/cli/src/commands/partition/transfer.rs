@@ -22,7 +22,10 @@ pub(super) async fn run(globals: &Globals, args: &TransferArgs) -> Result<ExitCo
     let item = (args.partition.clone(), Some(BrokerId(args.to)));
     let mut responses = client.admin().transfer_leaders([item]).await;
     let Some((_, response)) = responses.pop() else {
-        return Err(Failure::new(format!("the response does not include {}", args.partition)));
+        return Err(Failure::new(format!(
+            "the broker's response has no result for {}",
+            args.partition
+        )));
     };
     let leader = response?.broker;
     let done = Transferred {
@@ -39,7 +42,7 @@ pub(super) async fn run(globals: &Globals, args: &TransferArgs) -> Result<ExitCo
     }
     let missed = format!("broker {} did not become leader; the leader is broker {leader}", args.to);
     Err(Failure::new(missed).next_step(format!(
-        "check whether it has caught up: tidelog partition raft {}",
+        "check whether the target replica has caught up: tidelog partition raft {}",
         args.partition
     )))
 }

@@ -34,13 +34,14 @@ pub(crate) struct ProduceArgs {
     /// Send every record to this partition instead of partitioning by key
     #[arg(short, long, value_name = "N")]
     pub(crate) partition: Option<u32>,
-    /// Split at line feeds only and keep all other bytes, including CR and a BOM
+    /// Split the input at line feeds and keep all other bytes, including carriage returns and a
+    /// byte order mark
     #[arg(long, conflicts_with = "json")]
     pub(crate) raw: bool,
     /// Read records as JSON objects: one per line, pretty-printed, or in an array
     #[arg(long, conflicts_with_all = ["key", "key_separator", "headers", "tombstone"])]
     pub(crate) json: bool,
-    /// Ignore the partitions in the JSON input and partition the records again
+    /// Ignore the partition numbers in the JSON input, and let the producer choose the partitions
     #[arg(long, requires = "json", conflicts_with = "partition")]
     pub(crate) repartition: bool,
     /// Compression codec

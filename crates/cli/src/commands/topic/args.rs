@@ -109,7 +109,7 @@ pub(crate) struct SetReplicationFactorArgs {
     /// New number of replicas per partition
     #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) factor: u32,
-    /// Show the new replicas without changing anything
+    /// Show which brokers would host each partition, without changing anything
     #[arg(long, conflicts_with = "wait")]
     pub(crate) dry_run: bool,
     /// Wait up to this long for the change to complete
@@ -122,7 +122,7 @@ pub(crate) struct SetReplicationFactorArgs {
 pub(crate) struct TrimArgs {
     /// Name of the topic
     pub(crate) topic: TopicName,
-    /// The first record to keep: an offset, end, @TIME or @-1h
+    /// Delete the records before this position: an offset, end, @TIME or @-1h
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) before: To,
     /// Trim only these partitions; repeatable or comma-separated

@@ -24,7 +24,7 @@ const COLUMNS: &[Column] = &[
     Column::number("REPLICAS"),
     Column::number("UNDER-REPLICATED"),
     Column::number("SIZE").not_in_plain(),
-    Column::number("ALL-REPLICAS").only_wide(),
+    Column::number("SIZE-OF-ALL-REPLICAS").only_wide(),
     Column::text("ID").only_wide(),
 ];
 

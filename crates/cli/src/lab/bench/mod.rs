@@ -39,7 +39,7 @@ use crate::terminal::{Failure, Globals, block_on};
 pub(crate) enum BenchCommand {
     /// Measure produce throughput and ack latency
     Produce(produce::ProduceArgs),
-    /// Measure consume throughput and the wait for each batch
+    /// Measure consume throughput, and how long the consumer waits for each batch
     Consume(consume::ConsumeArgs),
     /// Measure end-to-end latency from producer to consumer
     E2e(e2e::EndToEndArgs),
@@ -47,8 +47,8 @@ pub(crate) enum BenchCommand {
     Failover(failover::FailoverArgs),
     /// Measure the resource usage of many idle partitions (starts a local cluster)
     Partitions(partitions::PartitionsArgs),
-    /// Measure how slow consumers, cold reads and a hot partition affect produce latency (starts a
-    /// local cluster)
+    /// Measure how slow consumers, reads of uncached data and a heavily written partition affect
+    /// produce latency (starts a local cluster)
     Pressure(pressure::PressureArgs),
     /// Measure the disk's write throughput with fdatasync, without a broker
     Disk(disk::DiskArgs),

@@ -29,7 +29,7 @@ pub enum Format {
     Table,
     /// Aligned columns, including extra details
     Wide,
-    /// One JSON object with kind and version
+    /// One JSON object that holds the result, its type and the schema version
     Json,
     /// One JSON object per line
     Jsonl,

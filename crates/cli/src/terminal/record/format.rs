@@ -110,7 +110,9 @@ fn part(letter: Option<char>) -> Result<Option<Part>, String> {
         Some('V') => Part::ValueBytes,
         letter => {
             let letter = letter.map(String::from).unwrap_or_default();
-            return Err(format!("%{letter} is unknown: use %t %p %o %k %v %h %T %K %V or %%"));
+            return Err(format!(
+                "%{letter} is not a template field: use %t %p %o %k %v %h %T %K %V or %%"
+            ));
         }
     }))
 }
@@ -132,7 +134,7 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
         }
         char => {
             let char = char.map(String::from).unwrap_or_default();
-            Err(format!("\\{char} is unknown: use \\n \\r \\t \\0 \\\\ or \\xHH"))
+            Err(format!("\\{char} is not a valid escape: use \\n \\r \\t \\0 \\\\ or \\xHH"))
         }
     }
 }

@@ -233,7 +233,7 @@ impl Sender {
             (Arc::clone(&self.core), self.name.clone(), self.topic_id.clone());
         let last_error = Arc::clone(&self.last_error);
         let on_error = move |error: Error| {
-            debug!(err = %error, "looking for the leader");
+            debug!(err = %error, "cannot reach the partition's leader or bump the epoch, retrying");
             *last_error.locked() = Some(error);
         };
         self.leader_check = None;

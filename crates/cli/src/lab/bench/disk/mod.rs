@@ -36,7 +36,7 @@ pub(crate) struct DiskArgs {
     /// Directory on the disk to measure [default: the system's temporary directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// MiB that each process writes in each test
+    /// MiB that each of the three writer processes writes in each test
     #[arg(long, default_value_t = 512, value_parser = quantity::parser(Unit::Mebibytes, 1..=1_000_000_u32))]
     mib: u32,
 }
@@ -118,7 +118,7 @@ async fn measure(dir: &Path, mib: u32) -> Result<Vec<Row>, Failure> {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::number("WRITE KIB"),
+    Column::number("KIB PER WRITE"),
     Column::number("FILES"),
     Column::text("FILE STATE"),
     Column::number("MB/S"),
@@ -132,9 +132,9 @@ impl Report {
             write_bytes / KIB,
             match (files, self.best.recycled) {
                 (1, false) => "new file",
-                (1, true) => "recycled file",
+                (1, true) => "overwritten file",
                 (_, false) => "new files",
-                (_, true) => "recycled files",
+                (_, true) => "overwritten files",
             }
         );
         Page::new().table(COLUMNS, self.rows.iter().map(Row::cells)).sentence(best)

@@ -92,7 +92,7 @@ fn write(dir: &Path, shape: &Shape, random: &[u8]) -> io::Result<()> {
     thread::scope(|scope| {
         let writer = |number| scope.spawn(move || write_file(dir, number, shape, random));
         let writers: Vec<_> = (0..shape.files).map(writer).collect();
-        let panicked = |_| Err(io::Error::other("a thread panicked"));
+        let panicked = |_| Err(io::Error::other("a file writer thread panicked"));
         writers.into_iter().try_for_each(|writer| writer.join().unwrap_or_else(panicked))
     })
 }

@@ -221,7 +221,8 @@ impl Round {
         let lost = if args.freeze { "froze" } else { "killed" };
         format!(
             "round {number} of {of}: {lost} broker {broker}, new leader is broker {}; \
-             unavailable for {pause:.0} ms, in sync {:.1} s after recovery began",
+             partition unavailable for {pause:.0} ms, replicas in sync {:.1} s after the broker \
+             was brought back",
             self.new_leader,
             in_sync / 1e3
         )
@@ -229,11 +230,11 @@ impl Round {
 }
 
 const COLUMNS: &[Column] = &[
-    Column::number("BROKER"),
+    Column::number("FAILED LEADER"),
     Column::number("NEW LEADER"),
-    Column::number("PAUSE MS"),
-    Column::number("PAUSE ON RETURN MS"),
-    Column::number("IN SYNC MS"),
+    Column::number("UNAVAILABLE MS"),
+    Column::number("LONGEST ACK GAP DURING REJOIN MS"),
+    Column::number("REJOIN TO IN SYNC MS"),
 ];
 
 impl Report {

@@ -25,10 +25,11 @@ pub(crate) struct PartitionsArgs {
     /// Number of partitions, each with three replicas
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     count: u32,
-    /// Seconds to wait before measuring idle usage
+    /// Seconds to wait after creating the partitions, before measuring the idle brokers' resource
+    /// usage
     #[arg(long, default_value_t = 120, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 0..=u32::MAX))]
     settle: u32,
-    /// Seconds over which to measure idle usage
+    /// Seconds over which to measure the idle brokers' CPU usage
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 1..=u32::MAX))]
     idle: u32,
     /// Number of brokers to start
@@ -120,24 +121,27 @@ impl Report {
         let ms = |ms: f64| format!("{ms:.0}");
         Page::new()
             .properties([
-                ("empty broker ready ms", ms(self.empty_ready_ms)),
-                ("empty broker MiB", format!("{:.1}", self.empty_rss_mib)),
+                ("startup of an empty broker, ms", ms(self.empty_ready_ms)),
+                ("memory of an empty broker, MiB", format!("{:.1}", self.empty_rss_mib)),
                 ("partitions", self.partitions.to_string()),
-                ("created ms", ms(self.create_ms)),
-                ("all ready ms", ms(self.ready_ms)),
+                ("time to create the topic, ms", ms(self.create_ms)),
+                ("time until all partitions have a leader, ms", ms(self.ready_ms)),
                 ("disk bytes per replica", ms(self.disk_bytes_per_replica)),
                 ("open files per replica", format!("{:.2}", self.open_files_per_replica)),
             ])
             .table(COLUMNS, rows)
-            .sentence(format!("first writes to {} quiesced partitions", self.first_writes))
+            .sentence(format!(
+                "latency of the first write to each of {} idle partitions",
+                self.first_writes
+            ))
             .properties(self.first_write.properties())
             .sentence(format!(
                 "killed broker {}, leader of {} partitions",
                 self.killed_broker, self.leaders_lost
             ))
             .properties([
-                ("new leaders elected ms", ms(self.leaders_again_ms)),
-                ("in sync again ms", ms(self.in_sync_ms)),
+                ("time from the kill to new leaders, ms", ms(self.leaders_again_ms)),
+                ("time from the restart to replicas in sync, ms", ms(self.in_sync_ms)),
             ])
     }
 }

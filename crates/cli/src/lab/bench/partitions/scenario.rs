@@ -51,7 +51,7 @@ pub(super) async fn measure(
 
     let first_writes = args.count.min(FIRST_WRITES);
     let first_write = writer.first_writes(&topic, first_writes).await?;
-    eprintln!("first writes to {first_writes} partitions are done");
+    eprintln!("measured the first write to each of {first_writes} idle partitions");
     let lost = lose_broker(globals, &mut cluster, &client, &topic).await?;
     Ok(Report {
         nodes: args.nodes,

@@ -32,26 +32,27 @@ pub(crate) struct PressureArgs {
     /// Number of times to run each competing workload
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
-    /// Duration of each run in seconds
+    /// Seconds for which each competing workload runs in each round
     #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = quantity::parser(Unit::Seconds, 1..=3_600_u64))]
     seconds: u64,
-    /// Number of partitions for the foreground load
+    /// Number of partitions for the light produce load whose latency is measured
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     partitions: u32,
-    /// Rate of the foreground load in records per second
+    /// Records per second of the light produce load whose latency is measured
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..))]
     rate: u64,
     /// Megabytes of data to store for the competing consumers to read
     #[arg(long, default_value_t = 512, value_name = "MB", value_parser = quantity::parser(Unit::Megabytes, 1..=u64::MAX / 1_000_000))]
     stored: u64,
-    /// Value of `storage.read_rate_max` for the brokers, or 0 for no limit
+    /// Limit on each broker's uncached reads in MiB/s (`storage.read_rate_max`), or 0 for no limit
     #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = quantity::parser(Unit::Mebibytes, 0..=10_240_u32))]
     read_rate_max: u32,
-    /// Value of `limits.partition_rate_max` for the brokers, or 0 for no limit
+    /// Limit on each partition's produce rate in MiB/s (`limits.partition_rate_max`), or 0 for no
+    /// limit
     #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = quantity::parser(Unit::Mebibytes, 0..=10_240_u32))]
     partition_rate_max: u32,
-    /// Disable throttling of background work (`storage.read_percent` and
-    /// `limits.bulk_write_bytes`), for comparison
+    /// For comparison, stop the brokers from throttling disk reads and bulk writes in favor of
+    /// small writes (`storage.read_percent` and `limits.bulk_write_bytes`)
     #[arg(long, alias = "no-giving-way")]
     no_throttling: bool,
     /// Number of brokers to start
@@ -207,13 +208,13 @@ async fn run_foreground(
 
 const COLUMNS: &[Column] = &[
     Column::text("COMPETING LOAD"),
-    Column::number("LOAD MB/S"),
+    Column::number("COMPETING MB/S"),
     Column::number("P50 MS"),
     Column::number("P99 MS"),
     Column::number("P99.9 MS"),
     Column::number("MAX MS"),
-    Column::number("MEDIAN P99 MS"),
-    Column::number("RATIO"),
+    Column::number("MEDIAN OF ROUND P99S MS"),
+    Column::number("P99 VS NO COMPETING LOAD"),
 ];
 
 impl Report {
