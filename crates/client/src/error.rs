@@ -19,7 +19,7 @@ pub enum Error {
         tried: Vec<Attempt>,
     },
     /// The client could not connect to a broker, or the connection broke.
-    #[error("broker {address} is unavailable: {reason}")]
+    #[error("{} is unavailable: {reason}", broker(.address))]
     Unavailable {
         /// The broker's address, or `any` if the request was not for a particular broker.
         address: String,
@@ -96,7 +96,7 @@ pub enum Error {
         reason: String,
     },
     /// A broker's response violates the protocol.
-    #[error("broker {address} sent an invalid response: {reason}")]
+    #[error("{} sent an invalid response: {reason}", broker(.address))]
     Protocol {
         /// The broker's address, or `any` if the request was not for a particular broker.
         address: String,
@@ -264,4 +264,12 @@ fn reason(status: &Status) -> String {
 fn listed(tried: &[Attempt]) -> String {
     let attempts = tried.iter().map(|Attempt { address, reason }| format!("{address} ({reason})"));
     attempts.collect::<Vec<_>>().join(", ")
+}
+
+/// Names the broker at `address` in a message.
+fn broker(address: &str) -> String {
+    match address {
+        crate::cluster::ANY_BROKER => "a broker".to_owned(),
+        address => format!("broker {address}"),
+    }
 }

@@ -80,7 +80,7 @@ impl Moment {
     /// # Errors
     /// If the year is out of range.
     fn resolve(&self, now: Timestamp, zone: Zone) -> Result<Timestamp, String> {
-        let out_of_range = |_| format!("{self:?} is out of range");
+        let out_of_range = |_| "the time is out of range".to_owned();
         match self {
             Self::At(timestamp) => Ok(*timestamp),
             Self::Clock(clock) => {

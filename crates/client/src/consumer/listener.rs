@@ -12,12 +12,12 @@ pub type ListenerFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 /// time, and heartbeats continue while they run.
 ///
 /// ```
-/// use tidelog_client::{Listening, RebalanceListener, TopicPartition};
+/// use tidelog_client::{ListenerFuture, RebalanceListener, TopicPartition};
 ///
 /// struct Print;
 ///
 /// impl RebalanceListener for Print {
-///     fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> Listening<'a> {
+///     fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
 ///         Box::pin(async move { println!("revoked {partitions:?}") })
 ///     }
 /// }
