@@ -69,7 +69,8 @@ use terminal::{block_on, ignored_variables, report, warn};
 pub fn main() -> ExitCode {
     let cli = Cli::try_parse().unwrap_or_else(|error| escape_arguments(error).exit());
     let color = cli.globals.color();
-    // A broker reports unknown variables in its own log instead, which may be JSON.
+    // Warn about unknown `TIDELOG_*` environment variables, except when starting a broker. A broker
+    // reports them in its own log, which may be JSON.
     if !matches!(&cli.command, Command::Server(args) if args.starts_broker()) {
         ignored_variables().iter().for_each(|variable| warn(color, &variable.to_string()));
     }

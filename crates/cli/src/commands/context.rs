@@ -27,8 +27,8 @@ pub(crate) enum ContextCommand {
     List,
     /// Set the current context
     Use(NameArgs),
-    /// Show a context; without a name, show which cluster is currently selected, and by what
-    /// setting
+    /// Show a saved context; without a name, show the cluster that commands connect to and the
+    /// setting that selects it
     Show(ShowArgs),
     /// Delete a context; the cluster is not affected
     #[command(visible_alias = "rm")]
@@ -99,7 +99,7 @@ pub(crate) fn run(globals: &Globals, command: ContextCommand) -> Result<ExitCode
     }
 }
 
-/// Shows which cluster commands currently use, and why.
+/// Shows the cluster that commands would connect to, and the setting that selects it.
 fn show_target(globals: &Globals) -> Result<ExitCode, Failure> {
     let target = Target::find(globals)?;
     let view = View {

@@ -60,7 +60,7 @@ fn next_step(error: &Error) -> Option<String> {
             return Some(format!("list its partitions: tidelog topic describe {topic}"));
         }
         Error::OtherCluster { .. } => "check which brokers are selected: tidelog context show",
-        Error::NotFormed { .. } => "start the remaining initial brokers",
+        Error::NotFormed { .. } => "start the remaining brokers listed in initial_brokers",
         _ => match error.code()? {
             ErrorCode::TopicAlreadyExists => "pass --if-not-exists to ignore this",
             ErrorCode::InvalidReplicationFactor => "see the brokers: tidelog cluster brokers",

@@ -28,8 +28,9 @@ pub struct Globals {
     /// Output format; the default is a table on a terminal and tab-separated values otherwise
     #[arg(short, long, global = true, value_name = "FORMAT", help_heading = "Global options")]
     pub output: Option<Format>,
-    /// Request timeout (default 10s). Also sets the delivery timeout of produce (2m), and how long
-    /// consume waits for a partition without a leader (1m)
+    /// Request timeout (default 10s). If given, it also sets how long `produce` waits for a
+    /// record's acknowledgement (default 2m), and how long `consume` waits for a partition without
+    /// a leader (default 1m)
     #[arg(
         long,
         global = true,

@@ -108,9 +108,9 @@ impl FromStr for Moment {
         if text == "now" {
             return Ok(Self::Shifted(SignedDuration::ZERO));
         }
-        // Accept a negative Unix time only if it is before the year 0, because `Zone::show` prints
-        // such times as numbers. Any other negative number, such as `-5`, is rejected below as a
-        // duration without a unit.
+        // Accept a negative number as Unix milliseconds only if it is a time before the year 0. The
+        // CLI prints such times as numbers, so it must be able to read them back. Any other
+        // negative number, such as `-5`, is rejected below as a duration without a unit.
         if let Ok(ms @ ..0) = text.parse()
             && Zone::Utc.show(Timestamp(ms)) == text
         {

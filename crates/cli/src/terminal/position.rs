@@ -103,8 +103,8 @@ impl FromStr for To {
     }
 }
 
-/// Returns the time in a position, if any. A date needs no `@`, so a printed timestamp can be
-/// pasted.
+/// Returns the text of the time if the position is a time, such as `@-1h`. The `@` is optional
+/// before a date, so that users can paste a timestamp from the CLI's output.
 fn time(text: &str) -> Option<&str> {
     let is_date = text.split_once('-').is_some_and(|(year, _)| year.len() == 4 && is_number(year));
     text.strip_prefix('@').or(is_date.then_some(text))

@@ -66,7 +66,8 @@ impl fmt::Display for Target {
 }
 
 impl Target {
-    /// The variable that overrides the context `current` in this environment, if one does.
+    /// Returns the environment variable that takes precedence over the current context (named
+    /// `current`), if one is set.
     pub(crate) fn overriding_variable(current: &str) -> Option<&'static str> {
         let value = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         match (value(BOOTSTRAP), value(CONTEXT)) {

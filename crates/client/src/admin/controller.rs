@@ -16,7 +16,8 @@ use crate::cluster::{ANY_BROKER, Backoff, best_error};
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Admin {
-    /// Like [`Admin::at_controller`], for an idempotent request with a single result.
+    /// Sends an idempotent metadata change to the controller, and returns its single result. It
+    /// retries like [`Admin::at_controller`].
     pub(super) async fn change<R>(
         &self,
         call: impl Fn(AdminServiceClient<Channel>, u32) -> ResponseFuture<R>,
@@ -27,7 +28,8 @@ impl Admin {
         self.change_over(|channel, timeout_ms| call(admin(channel), timeout_ms)).await
     }
 
-    /// Like [`Admin::change`], for a call to any service on the channel.
+    /// Like [`Admin::change`], but passes `call` the gRPC channel, so that it can use a service
+    /// other than the admin service.
     pub(super) async fn change_over<R: Send + 'static>(
         &self,
         call: impl Fn(Channel, u32) -> ResponseFuture<R>,
@@ -37,7 +39,9 @@ impl Admin {
             async move { Ok(response.await?.map(|response| vec![response])) }.boxed()
         };
         let mut results = self.at_controller(1, call, |response, _| Ok(response)).await?;
-        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "the result is missing")))
+        results
+            .pop()
+            .unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "it lacks the request's result")))
     }
 
     /// Sends a metadata change to the controller, and retries the items that fail with a retriable
@@ -97,7 +101,7 @@ impl Admin {
         if results.iter().all(Option::is_none) && !failed.is_empty() {
             return Err(best_error(failed));
         }
-        let missing = || Err(Error::protocol(ANY_BROKER, "a requested topic is omitted"));
+        let missing = || Err(Error::protocol(ANY_BROKER, "it lacks a requested topic"));
         Ok(results.into_iter().map(|result| result.unwrap_or_else(missing)).collect())
     }
 

@@ -169,7 +169,8 @@ impl Admin {
         let items = wanted.iter().map(|(partition, position)| {
             let at = match position {
                 Position::Earliest => OffsetAt::Earliest,
-                // An explicit offset is checked against the high watermark below.
+                // For an explicit offset, look up the high watermark too, so that the code below
+                // can reject an offset beyond it.
                 Position::Latest | Position::Offset(_) => OffsetAt::Latest,
                 Position::Timestamp(time) => OffsetAt::Timestamp(*time),
             };
@@ -233,7 +234,7 @@ impl Admin {
         let results = response.results.into_iter().map(|result| match result.result {
             Some(Outcome::Before(before)) => Ok(Offset::from_wire(before.offset)),
             Some(Outcome::Error(error)) => Err(BrokerError::new(ANY_BROKER, error).into()),
-            None => Err(Error::protocol(ANY_BROKER, "a requested partition is omitted")),
+            None => Err(Error::protocol(ANY_BROKER, "it lacks a requested partition")),
         });
         Ok(results.collect())
     }

@@ -86,8 +86,8 @@ pub struct BrokerOutage {
     pub draining: bool,
     /// The number of replicas assigned to the broker.
     pub replicas: u32,
-    /// The number of partitions that were reassigned away from the broker, but still have it in
-    /// their Raft group.
+    /// The number of partitions whose replica is still being moved off this broker: the partition
+    /// was reassigned, but the broker has not been removed from its Raft group yet.
     pub moving: u32,
     /// The brokers that would receive its replicas, with the number that each would receive.
     pub rebuilt_on: Vec<(BrokerId, u32)>,

@@ -168,7 +168,7 @@ impl Admin {
             }
             sleep(pause).await;
         }
-        let missing = || Err(Error::protocol(ANY_BROKER, "a requested partition is omitted"));
+        let missing = || Err(Error::protocol(ANY_BROKER, "it lacks a requested partition"));
         results.into_iter().map(|result| result.unwrap_or_else(missing)).collect()
     }
 

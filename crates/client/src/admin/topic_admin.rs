@@ -139,8 +139,9 @@ impl OldBrokers {
         Self { seen: Arc::default(), brokers: admin.cluster.addresses(None).len() }
     }
 
-    /// Returns a function that converts the error of one attempt. `UNIMPLEMENTED` becomes a
-    /// retriable error, or `UNSUPPORTED` once there was one such response per broker.
+    /// Returns a function that converts the gRPC error of one attempt. It makes `UNIMPLEMENTED`
+    /// retriable, so that the client tries another broker. After as many `UNIMPLEMENTED` responses
+    /// as there are brokers, it returns the permanent error `UNSUPPORTED` instead.
     fn observer(&self) -> impl FnOnce(Status) -> Status + use<> {
         let (seen, brokers) = (Arc::clone(&self.seen), self.brokers);
         move |status| {

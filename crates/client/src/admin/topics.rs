@@ -124,7 +124,9 @@ impl Admin {
             call.boxed()
         };
         let mut results = self.at_controller(1, call, |error, _| done(error)).await?;
-        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "the topic is omitted")))
+        results
+            .pop()
+            .unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "it lacks the requested topic")))
     }
 
     /// Deletes topics and all their records. If a response is lost and the retry finds that a topic
@@ -200,7 +202,9 @@ impl Admin {
             call.boxed()
         };
         let mut results = self.at_controller(1, call, |error, _| done(error)).await?;
-        results.pop().unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "the topic is omitted")))
+        results
+            .pop()
+            .unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "it lacks the requested topic")))
     }
 
     /// Describes topics with their partitions and configs. Duplicate names are ignored.
@@ -254,7 +258,7 @@ impl Admin {
                 Some(Err(Error::UnknownTopic { .. })) if Instant::now() < deadline => {}
                 Some(description) => return description,
                 None => {
-                    return Err(Error::protocol(ANY_BROKER, "the topic is omitted"));
+                    return Err(Error::protocol(ANY_BROKER, "it lacks the requested topic"));
                 }
             }
             sleep(backoff.next()).await;

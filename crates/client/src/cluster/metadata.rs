@@ -142,7 +142,8 @@ impl Metadata {
     }
 }
 
-/// Converts a leader hint. Returns `None` if the leader's address is unknown.
+/// Converts the leader that a broker named in a response to a cache entry. Returns `None` if the
+/// leader's address is unknown.
 fn leader(hint: v1::LeaderHint, brokers: &BTreeMap<u32, String>) -> Option<Leader> {
     let address = match hint.known_address() {
         Some(address) => address,

@@ -160,8 +160,8 @@ impl Cluster {
                     last_rejection = Some(rejection);
                     sleep(CONNECT_PAUSE).await;
                 }
-                // The last attempt may have hit the deadline, so the earlier rejection is more
-                // informative.
+                // The last attempt may have failed only because the deadline expired. Report the
+                // error that a broker returned earlier, which says more about the cause.
                 (Err(Error::Unreachable { .. }), Some(rejection)) => return Err(rejection),
                 (described, _) => return described,
             }

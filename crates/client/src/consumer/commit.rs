@@ -12,8 +12,8 @@ use super::cursor::Cursor;
 use crate::cluster::Backoff;
 use crate::{Error, OffsetCommit};
 
-/// An offset to commit. It is valid only while the consumer still has the assignment of the
-/// partition under which it read the records.
+/// An offset to commit. It becomes invalid if the coordinator reassigns the partition after the
+/// records were read, even if it assigns the partition back to this consumer.
 #[derive(Debug)]
 pub(super) struct Commit {
     cursor: Arc<Cursor>,

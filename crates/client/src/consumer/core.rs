@@ -68,8 +68,8 @@ pub(super) struct Changes {
     /// owned them in between or their offsets were reset. The rebalance listener is told that they
     /// were lost.
     pub(super) reassigned: Vec<TopicPartition>,
-    /// Whether any partition in `reassigned` is no longer assigned to this member. The next
-    /// heartbeat must then confirm its release.
+    /// Whether any partition in `reassigned` is missing from the latest target assignment. The next
+    /// heartbeat must then confirm that this member has released it.
     pub(super) freed: bool,
 }
 
@@ -239,7 +239,8 @@ impl Core {
         };
         *owned = Arc::new(old.again());
         let new = Arc::clone(owned);
-        // The old cursor has ended, so never emit a stream for it.
+        // The old cursor delivers no more records. Flag it as already having a partition stream, so
+        // that the application is never given one for it.
         old.has_stream.store(true, Ordering::Relaxed);
         if state.streamed {
             state.give_stream(&new);

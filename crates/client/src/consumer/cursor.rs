@@ -47,7 +47,7 @@ pub(super) struct Cursor {
     state: Mutex<State>,
     /// Wakes the partition's stream, if it has one.
     waker: AtomicWaker,
-    /// Whether a stream for this cursor was emitted to the application.
+    /// Whether the application was already given a partition stream that reads from this cursor.
     pub(super) has_stream: AtomicBool,
 }
 
@@ -193,7 +193,7 @@ impl Cursor {
         self.notify(&mut state);
     }
 
-    /// Changes how the cursor signals that it has records.
+    /// Sets whom the cursor wakes when it has records: the consumer, or the partition's own stream.
     pub(super) fn set_notifier(self: &Arc<Self>, notifier: Notifier) {
         let mut state = self.state.locked();
         (state.notifier, state.listed) = (notifier, false);
@@ -216,8 +216,8 @@ impl Cursor {
     }
 
     /// Returns the leader epoch to commit with `offset`, or `None` if the consumer has not fetched
-    /// that far. It is the epoch of the last fetched batch. That may be later than the epoch of the
-    /// record before `offset`, but serves equally well to detect log truncation.
+    /// that far. This is the epoch of the last fetched batch, which may be newer than the epoch of
+    /// the record before `offset`. Brokers can detect log truncation with either.
     pub(super) fn epoch_before(&self, offset: Offset) -> Option<i32> {
         let fetched = self.state.locked().fetched;
         fetched.epoch.filter(|_| offset <= fetched.offset)
@@ -327,7 +327,8 @@ impl Cursor {
         self.take().0
     }
 
-    /// Moves the cursor to the back of the ready queue, so that partitions are served round-robin.
+    /// Moves this partition to the back of the consumer's queue of partitions with buffered
+    /// records, so that partitions are served round-robin.
     fn requeue(self: &Arc<Self>, state: &mut State) -> bool {
         state.listed = false;
         self.notify(state);
@@ -389,8 +390,9 @@ impl State {
     fn uncommitted(&self) -> Option<FetchPosition> {
         let done = self.marks.done();
         let own = done > self.start && self.phase > Phase::Starting && !self.after_seek;
-        // The record before `done` may have an older epoch than the last fetched one. The newer
-        // epoch also works for truncation detection, because it belongs to the same log.
+        // Commit the leader epoch of the last fetched batch, although the last processed record may
+        // have an older one. Both epochs come from the same log, so brokers can detect log
+        // truncation with either.
         let own = own.then_some(FetchPosition { offset: done, epoch: self.fetched.epoch });
         let uncommitted = own.max(self.carried_over);
         let committed = self.committed.map(|committed| committed.offset);

@@ -21,9 +21,9 @@ pub(super) enum Event {
 /// How a partition signals that it has records.
 #[derive(Clone, Debug)]
 pub(super) enum Notifier {
-    /// It sends an event to the consumer, which merges all partitions.
+    /// The partition sends an event to the consumer, which merges the records of all partitions.
     Consumer(mpsc::UnboundedSender<Event>),
-    /// It wakes its own partition stream.
+    /// The partition wakes its own `PartitionStream`, from which the application reads directly.
     Stream,
 }
 

@@ -57,7 +57,8 @@ pub(super) enum HeartbeatMode {
 #[derive(Debug)]
 pub(super) struct Heartbeater {
     member_id: String,
-    /// Sent with every heartbeat until the first response arrives.
+    /// The member's topics and settings. Every heartbeat includes them until the coordinator has
+    /// responded once.
     subscription: Option<v1::Subscription>,
     session_timeout: Duration,
     /// The version number of the assignment in the latest heartbeat response.
@@ -65,9 +66,10 @@ pub(super) struct Heartbeater {
     /// Set once the member has released the partitions that an assignment revoked. It holds that
     /// assignment's version number, which the next heartbeat must acknowledge.
     acknowledge: Option<u64>,
-    /// The assignment version that the in-flight heartbeat acknowledges, if any. That heartbeat
-    /// must not be abandoned for a new one: if it then arrived late, the coordinator could release
-    /// partitions that it assigned after the heartbeat was sent.
+    /// Set while the heartbeat in flight confirms that revoked partitions were released. It holds
+    /// the version of the assignment that revoked them. That heartbeat must not be abandoned for a
+    /// new one: if it then arrived late, the coordinator could treat partitions that it assigned in
+    /// the meantime as released too.
     acknowledging: Option<u64>,
     /// When the in-flight heartbeat was created, if it is a long poll.
     waiting_since: Option<Instant>,
@@ -192,8 +194,9 @@ impl TargetAssignment {
     }
 }
 
-/// Lists the owned partitions, plus those about to be taken over. The coordinator would treat an
-/// unlisted partition as released.
+/// Lists the partitions that a heartbeat reports as owned. This includes newly assigned partitions
+/// that the consumer has not started reading, because the coordinator treats an unlisted partition
+/// as released.
 fn owned_partitions(core: &Core, target: Option<&TargetAssignment>) -> v1::Holdings {
     let mut names = core.owned().iter().map(|r| r.partition.clone()).collect::<BTreeSet<_>>();
     if let Some(target) = target {

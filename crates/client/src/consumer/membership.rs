@@ -107,7 +107,8 @@ async fn join_and_rejoin(core: Arc<Core>, mut closing: oneshot::Receiver<Closed>
                 if let Err(error) = leave(&core, member).await {
                     debug!(group = %core.calls.group(), err = %error, "cannot leave the group");
                 }
-                // Discard earlier polls. Rejoin only if the application polls again from now on.
+                // Ignore calls to `recv` that were made before the consumer left the group. Rejoin
+                // only when the application asks for records again.
                 let _ = core.polled.notified().now_or_never();
                 core.report_error(ConsumeError::ProcessingDeadline { after });
                 tokio::select! {
@@ -137,8 +138,9 @@ async fn commit_last(core: &Core) -> Result<(), CommitError> {
     outcome
 }
 
-/// Returns the result of closing when no final commit was possible: an error if `uncommitted` names
-/// a partition with processed records that were not committed.
+/// Returns the result of `Consumer::close` if the final offset commit could not be made. Closing
+/// fails if processed records remain uncommitted. `uncommitted` names one partition that has such
+/// records.
 fn not_committed(
     uncommitted: Option<TopicPartition>,
     error: impl FnOnce(TopicPartition) -> CommitError,
@@ -296,10 +298,10 @@ impl<'a> Membership<'a> {
         None
     }
 
-    /// Detects that the coordinator expired this member, and a delayed copy of its first heartbeat
-    /// then created a new member with the same id. A new member's assignment version (`revision`)
-    /// starts over but its epoch does not, so the sign is a higher member epoch without a higher
-    /// revision.
+    /// Returns whether the coordinator has replaced this member with a new one that has the same
+    /// id. That happens if the member's session expires and a delayed copy of its first heartbeat
+    /// then arrives. The new member gets a higher member epoch, but its assignment version
+    /// (`revision`) starts over, so this checks for a higher epoch without a higher version.
     fn was_recreated(&self, new: &TargetAssignment) -> bool {
         let old = self.target.as_ref();
         old.is_some_and(|old| new.revision <= old.revision && new.member_epoch > old.member_epoch)

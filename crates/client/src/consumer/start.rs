@@ -52,8 +52,9 @@ impl StartPolicy {
     }
 }
 
-/// The initial position in a partition: `group` is the offset to commit, and `begin` the offset to
-/// read from. They differ only after a seek.
+/// The initial position in a partition that has no committed offset. `group` is the offset to
+/// commit for the group, and `begin` is the offset that this consumer reads from. They differ only
+/// if the application has called `seek`.
 struct Initial {
     cursor: Arc<Cursor>,
     group: Offset,
@@ -120,7 +121,8 @@ impl Core {
         let (group, mut commits) = (self.calls.group(), Vec::new());
         for (cursor, (partition, listed)) in cursors.into_iter().zip(listed) {
             match listed {
-                // The lookup that began when the partition was assigned may have finished first.
+                // The background task that started when the partition was assigned has committed an
+                // initial offset in the meantime.
                 Ok(_) if cursor.committed().is_some() => {}
                 Ok(listed) => commits.push(Commit::new(Arc::clone(cursor), listed.offset.into())),
                 Err(err) => {
@@ -132,8 +134,8 @@ impl Core {
     }
 
     /// Looks up the start policy's offset for each partition, and retries until it succeeds or the
-    /// partition is revoked. In `cursors`, a partition comes with an offset if the application has
-    /// sought to it.
+    /// partition is revoked. `cursors` pairs each partition with the offset that the application
+    /// passed to `seek`, if any.
     async fn find_starts(
         self: Arc<Self>,
         mut cursors: Vec<(Arc<Cursor>, Option<Offset>)>,

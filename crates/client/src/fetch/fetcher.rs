@@ -311,8 +311,8 @@ impl<O: Sink> Fetcher<O> {
         let start = match (self.next, self.start) {
             (Some(next), _) => OffsetSpec::from(next),
             (None, Position::Timestamp(time)) => OffsetSpec::from(time),
-            // A fetcher that started at an explicit offset has no `next` only if retention deleted
-            // that offset, so continue at the log start.
+            // With `Position::Offset`, the next offset is unknown only if retention has deleted the
+            // requested offset. In that case, start at the log start offset.
             (None, Position::Earliest | Position::Offset(_)) => {
                 OffsetSpec::from(OffsetBound::Earliest)
             }
@@ -332,8 +332,8 @@ impl<O: Sink> Fetcher<O> {
             until: until.map(|until| FetchUntil { until: Some(until) }),
             max_wait_ms: u32::try_from(config.max_wait.as_millis()).unwrap_or(u32::MAX),
             min_bytes: config.min_bytes,
-            // The broker may overshoot the flow-control credit by one response, so limit a response
-            // to this partition's share of the fetch buffer.
+            // The broker may exceed the number of bytes that the client allowed by one response. So
+            // limit each response to this partition's share of the fetch buffer.
             max_bytes: self.window.bytes_max().min(config.max_bytes.into()) as u32,
             leader_epoch: Some(leader.epoch),
             credit_bytes,

@@ -16,7 +16,8 @@ pub(super) struct Window {
     grown: u64,
     /// The bytes that were received but not yet consumed.
     unread: u64,
-    /// The bytes that the broker may still send. Negative if a response exceeded the credit.
+    /// The bytes that the broker may still send. Negative if a response was larger than the client
+    /// had allowed.
     granted: i64,
 }
 

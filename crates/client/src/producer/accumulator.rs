@@ -77,9 +77,9 @@ pub(super) enum Change {
 /// The unsent batches of one partition.
 ///
 /// Invariants:
-/// - `closed` is in record order.
-/// - `pending` has the completion of every unfinished batch in that order, and possibly some
-///   finished ones.
+/// - `closed` holds the batches that accept no more records, oldest first.
+/// - `pending` holds a result handle for every batch that is not yet acknowledged or failed,
+///   oldest first. It may also hold handles of finished batches.
 pub(super) struct Accumulator {
     topic: TopicName,
     partition: PartitionId,

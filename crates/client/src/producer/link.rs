@@ -100,7 +100,8 @@ impl Link {
         responses: &mpsc::UnboundedSender<BatchResponse>,
     ) {
         self.shared.waiting.locked().insert(request.correlation_id, responses.clone());
-        // If the send fails, the link has failed and `failed` reports the error.
+        // If this fails, the produce stream has broken, and the caller gets the error from
+        // `Link::failed`.
         let _ = self.requests.send(request);
     }
 

@@ -236,8 +236,9 @@ struct Core {
     topics: RwLock<BTreeMap<TopicName, Arc<Topic>>>,
     /// Deleted topics that still have unfinished batches, which `flush` must wait for.
     gone: Mutex<Vec<Arc<Topic>>>,
-    /// The topics for which the producer id and epoch in `identity` have already been used. A topic
-    /// that is loaded a second time needs a new producer id.
+    /// The topics for which this producer has already used its initial producer id (`identity`). If
+    /// one of them is dropped and loaded again, its sequence numbers restart at 0, so it needs a
+    /// new producer id.
     known: Mutex<BTreeSet<TopicName>>,
     tasks: Mutex<JoinSet<()>>,
     request_next: AtomicU64,
@@ -294,7 +295,7 @@ impl Core {
     async fn discover_partition(self: &Arc<Self>, partition: &TopicPartition) {
         if let Err(error) = self.cluster.topic_of(partition).await {
             // The caller's next append reports the error.
-            debug!(%partition, err = %error, "partition was not found");
+            debug!(%partition, err = %error, "cannot find the partition in the topic's metadata");
         }
         self.apply_metadata(&partition.topic);
     }
@@ -393,9 +394,9 @@ impl Core {
         if !topics.contains_key(name) {
             let first = self.known.locked().insert(name.clone());
             if !first && identity == self.identity {
-                // During the lookup, another call loaded this topic and it was dropped again. That
-                // may have used up sequence numbers of this producer id, so let the caller retry
-                // with a new id.
+                // During the metadata lookup, another task loaded this topic, and the topic was
+                // then dropped again. That task may have sent batches with this producer id, so
+                // return and let the caller retry with a new id.
                 return Ok(());
             }
             let topic = Topic::start(self, name, &metadata, identity);
@@ -427,7 +428,8 @@ impl Core {
     /// don't leak memory. If it still exists, the next record looks it up again.
     fn forget_idle(&self, name: &TopicName, why: Error) {
         let mut topics = self.topics.write_locked();
-        // A concurrent append also holds a reference to the topic.
+        // A second reference to the topic means that another task is appending a record, so the
+        // topic is not idle.
         let is_idle = |topic: &Arc<Topic>| Arc::strong_count(topic) == 1 && !topic.is_pending();
         if topics.get(name).is_some_and(is_idle)
             && let Some(topic) = topics.remove(name)

@@ -48,8 +48,8 @@ pub(super) struct Ready {
     pub(super) identity: Option<Identity>,
 }
 
-/// Opens a stream to the partition's leader, and obtains a new producer epoch, as far as `need`
-/// requires. Retries indefinitely and passes each retriable error to `on_error`. Fails only on a
+/// Opens a stream to the partition's leader, obtains a new producer epoch, or both, as `need`
+/// specifies. Retries indefinitely and passes each retriable error to `on_error`. Fails only on a
 /// permanent error.
 pub(super) async fn prepare(
     core: Arc<Core>,
@@ -70,8 +70,8 @@ pub(super) async fn prepare(
     Ok(Ready { session, identity })
 }
 
-/// Obtains a producer id and epoch from any broker. If `held` has the current id and epoch,
-/// requests their replacement (an epoch bump).
+/// Obtains a producer id and epoch from any broker. To bump the epoch, pass the current id and
+/// epoch in `held`.
 pub(super) async fn init_producer(
     cluster: &Cluster,
     held: Option<Identity>,

@@ -274,7 +274,11 @@ impl DeadLetterWriter {
                     letter.value = None;
                 }
                 Err(error) if error.is_retriable() => {
-                    warn!(topic = %target, err = %error, "cannot write the dead letter, retrying");
+                    warn!(
+                        topic = %target,
+                        err = %error,
+                        "cannot write to the dead-letter topic, retrying"
+                    );
                     sleep(PAUSE).await;
                 }
                 Err(source) => return Err(RunError::DeadLetter { topic: target.clone(), source }),

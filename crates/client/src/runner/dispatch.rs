@@ -121,8 +121,9 @@ impl Dispatcher {
             Err(error) if error.is_fatal() || matches!(error, ConsumeError::NoOffset { .. }) => {
                 return Err(error.into());
             }
-            // The partition is stuck until its offset is reset. Keep running: otherwise it would
-            // move to the next runner and stop that too, until no partition is consumed.
+            // The partition cannot be read until an operator resets its offset. Keep running
+            // anyway. If this runner stopped, the partition would be reassigned to another runner
+            // and stop that one too, until the whole group was down.
             Err(error) => {
                 error!(err = %error, "cannot read a partition, continuing with the others");
                 return Ok(());

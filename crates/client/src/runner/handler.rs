@@ -135,8 +135,8 @@ where
 /// The future of one handler call.
 pub(super) type Running = BoxFuture<'static, Result<(), HandlerError>>;
 
-/// A type-erased handler of either kind. A panic counts as a poison record, because a retry would
-/// probably panic again.
+/// A type-erased record handler or batch handler. If the handler panics, the record goes to the
+/// dead-letter topic without retries, because a retry would probably panic again.
 #[derive(Clone)]
 pub(super) struct Call(Arc<dyn Fn(Vec<ReadRecord>) -> Running + Send + Sync>);
 

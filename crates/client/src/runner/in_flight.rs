@@ -29,7 +29,8 @@ struct State {
     stopping: bool,
 }
 
-/// Counts as a running call until it is dropped.
+/// A guard that is held during a handler call. The call counts as running until the guard is
+/// dropped.
 #[derive(Debug)]
 pub(super) struct CallGuard {
     in_flight: InFlight,

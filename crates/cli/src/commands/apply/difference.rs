@@ -225,7 +225,8 @@ pub(super) mod tests {
         Pair { declared, existing }
     }
 
-    /// `setting cluster file`, with dashes for what is absent.
+    /// Formats each difference as `SETTING CLUSTER-VALUE FILE-VALUE`, with a dash for an absent
+    /// value.
     fn rows(pair: &Pair) -> Vec<String> {
         pair.differences().iter().map(|difference| difference.cells()[1..].join(" ")).collect()
     }

@@ -146,11 +146,12 @@ impl Export<'_> {
         Ok((end, bytes))
     }
 
-    /// Returns a further read for each partition in `sparse` that has grown since it was read.
-    /// `sparse` lists the reads that found gaps in the offsets.
+    /// Returns the additional reads that an export of a compacted topic needs. `sparse` lists the
+    /// reads that found gaps in the offsets. For each of their partitions that has grown since, the
+    /// additional read covers the new records.
     ///
-    /// Compaction may have removed a record during the export because a newer one, beyond the end of
-    /// the pass, has the same key. Without the newer record, the backup would lose the key.
+    /// During the export, compaction may have removed a record because a newly written record has
+    /// the same key. Without that newer record, the key would be missing from the backup.
     async fn follow_up(
         &self,
         partitions: &[TopicPartition],

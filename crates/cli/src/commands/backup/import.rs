@@ -174,8 +174,9 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Computes the checksum of the first records of each partition in the file. `held` gives the
-    /// number of records per partition.
+    /// Computes the checksums that a partially imported topic must have. `held` gives the number of
+    /// records that each partition of the topic already holds, and only that many of the file's
+    /// records are included.
     fn beginning(&self, held: &[u64]) -> Result<Sums, Damage> {
         let mut reader = Reader::open(self.file.lines()?)?;
         let mut sums = Sums::default();

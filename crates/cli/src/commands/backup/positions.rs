@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-/// Counts the records before each committed offset. All commits are added before any record.
+/// Counts how many of a backup's records precede each committed offset. The caller must add all
+/// committed offsets before it adds the first record.
 #[derive(Debug, Default)]
 pub(super) struct Positions {
     /// For each partition and committed offset, the number of records between the next lower

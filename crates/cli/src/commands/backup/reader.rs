@@ -214,7 +214,7 @@ impl<R: BufRead> Reader<R> {
         match self.sums.records() {
             records if records == block => Ok(()),
             records => Err(self.malformed(format!(
-                "this checksum line should follow {block} records, but follows {records}"
+                "this checksum line expects {block} records before it, but found {records}"
             ))),
         }
     }

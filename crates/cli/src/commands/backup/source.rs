@@ -1,4 +1,5 @@
-//! The input file of an import, which is read several times.
+//! The input file of an import. The import reads it several times: first to verify it, and later to
+//! produce its records.
 
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal, Read, Seek};

@@ -83,8 +83,8 @@ impl Draft {
         self.file.as_file()
     }
 
-    /// Syncs the file, reads it back to check that it ends with the summary `end`, and durably
-    /// renames it to its final path.
+    /// Syncs the file, reads it back to check that its last line holds the expected totals (`end`),
+    /// and durably renames it to its final path.
     pub(super) fn publish(self, end: &End) -> Result<(), Failure> {
         let Self { file, path } = self;
         let sync = file.as_file().sync_all();

@@ -31,8 +31,8 @@ struct Upgrade {
     previous_level: u32,
     level: u32,
     features: Vec<FeatureView>,
-    /// The brokers whose software supports no higher feature level, although that of other brokers
-    /// does.
+    /// The brokers that must be upgraded before the feature level can go higher. The other brokers
+    /// already support a higher level.
     behind: Vec<u32>,
 }
 
@@ -61,8 +61,8 @@ pub(super) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the brokers that keep the cluster from going beyond feature level `level`: their
-/// software supports no higher level, although that of other brokers does.
+/// Returns the brokers that must be upgraded before the cluster can go beyond feature level
+/// `level`, if other brokers already support a higher level.
 fn behind(cluster: &ClusterDescription, level: FeatureLevel) -> Vec<u32> {
     let newest = |broker: &BrokerDescription| {
         broker.software.as_ref().map_or(FeatureLevel::FIRST, |software| software.levels.max)

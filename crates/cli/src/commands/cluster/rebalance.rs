@@ -70,7 +70,7 @@ impl Plan {
         let page = Page::new()
             .sentence(format!("{count} {verb}"))
             .table(MOVES, self.moves.iter().map(Move::cells))
-            .heading("Brokers before and after")
+            .heading("Broker load before and after the rebalance")
             .table(LOADS, self.brokers.iter().map(Load::cells));
         match self.dry_run {
             true => page,

@@ -31,13 +31,15 @@ pub(crate) struct ConsumeArgs {
     /// same ID within the 10 s session timeout keeps its partitions
     #[arg(long, value_name = "ID")]
     pub(crate) instance: Option<String>,
-    /// Start position: start (or earliest), end (or latest), an offset, -N, @TIME or @-1h
+    /// Start position: start (or earliest), end (or latest), an offset, -N (the last N records),
+    /// @TIME or @-1h (one hour ago)
     #[arg(long, value_name = "POSITION", default_value = "start", allow_hyphen_values = true)]
     pub(crate) from: From,
     /// The same as --from start
     #[arg(long, conflicts_with = "from")]
     from_beginning: bool,
-    /// End position, exclusive: end, an offset, @TIME or @-1h
+    /// Stop before this position: end (the current log end), an offset, @TIME or @-1h (one hour
+    /// ago)
     #[arg(long, value_name = "POSITION")]
     pub(crate) until: Option<Until>,
     /// Exit after printing this many records

@@ -41,7 +41,8 @@ pub(super) async fn reader(
         Some(Until::Offset(offset)) => (builder.until(ReadUntil::Offset(*offset)), None),
         Some(Until::Time(moment)) => {
             let ends = ends(client, moment, &partitions, zone).await?;
-            // Also stop at the log end: a partition may have no record at or after its end offset.
+            // Also stop at the log end. If no record is newer than the `--until` time, the reader
+            // would otherwise wait forever for one.
             (builder.until(ReadUntil::End), Some(ends))
         }
     };

@@ -45,16 +45,16 @@ impl Goal {
 
     fn new(ends: Vec<(TopicPartition, Offset)>, from: &From) -> Self {
         let ends: BTreeMap<_, _> = ends.into_iter().collect();
-        // An empty partition has nothing to print, so it counts as finished. The exception is a
-        // `--from` other than `start`: then wait until the group has committed its start position.
-        // Otherwise the next run would apply `--from` again, and skip the records written in
-        // between.
+        // An empty partition has nothing to print, so with `--from start` it is finished at once.
+        // With any other `--from`, it is finished only when the group has committed its start
+        // position. Without that commit, the next run would apply `--from` again, and skip the
+        // records written between the two runs.
         let open = ends.iter().filter(|(_, end)| **end > Offset::ZERO || *from != From::Start);
         let open = open.map(|(partition, end)| (partition.clone(), *end)).collect();
         Self { ends, open }
     }
 
-    /// Returns whether `offset` is before the partition's end.
+    /// Returns whether `offset` is before the offset at which `--until` stops in this partition.
     pub(super) fn includes(&self, partition: &TopicPartition, offset: Offset) -> bool {
         self.ends.get(partition).is_some_and(|end| offset < *end)
     }

@@ -105,7 +105,8 @@ impl Printer {
         before.iter().for_each(ConsumerRecord::mark);
         self.left = self.left.saturating_sub(before.len() as u64);
         if !after.is_empty() {
-            // Leave records past the end uncommitted for the next run, and stop fetching more.
+            // Leave the records beyond `--until` uncommitted, so that the next run prints them, and
+            // stop reading this partition.
             self.consumer.pause([name]);
         }
         Ok(())

@@ -9,7 +9,7 @@ use super::finding::Finding;
 use super::listeners;
 use super::peers::{self, resolve};
 
-/// An advertised address and the context needed to evaluate it.
+/// A listener's advertised address, with the facts needed to judge whether it is reachable.
 #[derive(Clone, Debug)]
 struct Advertised {
     name: ListenerName,

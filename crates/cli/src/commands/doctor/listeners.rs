@@ -7,7 +7,8 @@ use tidelog_broker::{Config, ListenerName};
 
 use super::finding::Finding;
 
-/// Each listener, with the names of its bind check and its advertised address check.
+/// Each of the broker's listeners, with the names that the report shows for its two checks: binding
+/// its address, and validating its advertised address.
 pub(super) const ALL: [(ListenerName, &str, &str); 3] = [
     (ListenerName::Client, "listener client", "address client"),
     (ListenerName::Internal, "listener internal", "address internal"),

@@ -36,7 +36,7 @@ fn judge_files(allowed: Option<u64>, wanted: u64, connections: u32) -> Finding {
         None => Finding::ok(FILES, "no limit"),
         Some(allowed) if allowed < wanted => Finding::warn(
             FILES,
-            format!("the limit is {allowed}, but {wanted} are needed for {what}"),
+            format!("the limit is {allowed} open files, but {wanted} are needed for {what}"),
             format!(
                 "raise the limit to {wanted} (LimitNOFILE= in systemd, or ulimit -n), or lower \
                  limits.connections; otherwise the broker closes and reopens idle log files"
@@ -44,7 +44,7 @@ fn judge_files(allowed: Option<u64>, wanted: u64, connections: u32) -> Finding {
         ),
         Some(allowed) => Finding::ok(
             FILES,
-            format!("the limit is {allowed}, and {wanted} are needed for {what}"),
+            format!("the limit is {allowed} open files, and {wanted} are needed for {what}"),
         ),
     }
 }

@@ -208,7 +208,8 @@ impl EntryView {
             (false, 0) => "-".to_owned(),
             (false, _) => format!("{}..{end}", self.base_offset),
         };
-        // Entries before a log's first record have no timestamp.
+        // Raft entries that precede the log's first record, such as the initial membership, have no
+        // append time and store 0.
         let time = match self.append_time_ms {
             0 => "-".to_owned(),
             ms => zone.show(Timestamp(ms)),

@@ -52,7 +52,7 @@ pub(crate) struct DescribeArgs {
 pub(crate) struct SeekArgs {
     /// ID of the group
     pub(crate) group: String,
-    /// New position: start (or earliest), end (or latest), an offset, @TIME or @-1h
+    /// New position: start (or earliest), end (or latest), an offset, @TIME or @-1h (one hour ago)
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) to: To,
     /// Reset only these topics or partitions, such as orders or orders/0; repeatable or

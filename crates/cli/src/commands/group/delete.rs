@@ -29,7 +29,9 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
             "group {group} has {members} ({})",
             ErrorCode::NonEmptyGroup
         ))
-        .next_step(format!("stop them first; list them: tidelog group describe {word}")));
+        .next_step(format!(
+            "stop the members first; to list them, run: tidelog group describe {word}"
+        )));
     }
     let committed = info.partitions.iter().filter(|partition| partition.committed.is_some());
     let offsets = plural(committed.count() as u64, "partition");

@@ -49,8 +49,8 @@ async fn watch(
             if screen {
                 io::stdout().write_all(CLEAR)?;
             }
-            // Ignore partitions whose leader did not respond: they show dashes until a later
-            // refresh.
+            // Don't fail if a partition's leader did not respond. That partition's row shows dashes
+            // until a later refresh succeeds.
             show(output, args, admin, info).await?;
         }
         let refresh = async {

@@ -53,7 +53,10 @@ impl Lag {
         let lag = self.partitions.iter().filter_map(|partition| partition.lag_records).sum();
         let lag = plural(lag, "record");
         let mut heading = match is_upper_bound {
-            true => format!("{}, at most {lag} behind (compacted records are counted)", self.title),
+            true => format!(
+                "{}, at most {lag} behind (includes records removed by compaction)",
+                self.title
+            ),
             false => format!("{}, {lag} behind", self.title),
         };
         let deleted =

@@ -12,7 +12,8 @@ use super::args::ScrubArgs;
 use crate::connection::{broker_addresses, connect, replicas};
 use crate::terminal::{Column, Exit, Failure, Globals, Page, chain};
 
-/// Effectively no timeout: a replica may fill a whole disk, and the user can press Ctrl-C.
+/// A timeout so long that it never expires in practice. Verifying a replica that fills a whole disk
+/// can take hours, and the user can press Ctrl-C.
 const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// The result of verifying one replica's checksums. `mended` lists the corruption that was

@@ -122,7 +122,8 @@ pub(crate) struct SetReplicationFactorArgs {
 pub(crate) struct TrimArgs {
     /// Name of the topic
     pub(crate) topic: TopicName,
-    /// Delete the records before this position: an offset, end, @TIME or @-1h
+    /// Delete the records before this position: an offset, end (all records), @TIME or @-1h (one
+    /// hour ago)
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) before: To,
     /// Trim only these partitions; repeatable or comma-separated

@@ -1,4 +1,4 @@
-//! Topic config values as people write them.
+//! Normalizes the topic config values that users type, such as `7d`, to the form that brokers use.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ pub(crate) fn normalize(key: &str, value: &str) -> String {
     match (value.parse::<i64>(), value.parse::<f64>()) {
         (Ok(integer), _) => integer.to_string(),
         (_, Ok(ratio)) if key.ends_with(".ratio") => ratio.to_string(),
-        // Only ratios have decimals. In `retention.ms=60.000` the dot may be a thousands separator.
+        // Leave other decimal numbers unchanged: only ratio configs take fractions, and in
+        // `retention.ms=60.000` the dot may be a thousands separator.
         (_, Ok(_)) => value.to_owned(),
         _ => convert_units(key, value),
     }

@@ -31,7 +31,8 @@ pub(super) async fn run(globals: &Globals, args: &ConfigChanges) -> Result<ExitC
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks before existing topics change: a shorter default retention deletes records in all of them.
+/// Asks for confirmation if the new defaults affect existing topics. For example, a shorter default
+/// retention deletes records in every topic that inherits it.
 async fn confirm_for_existing_topics(
     globals: &Globals,
     client: &Client,

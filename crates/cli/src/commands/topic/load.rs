@@ -25,8 +25,8 @@ pub(crate) type Described = Vec<(TopicName, Result<TopicView, Failure>)>;
 /// Describes the given topics, or all topics if `names` is empty, without their offsets.
 pub(crate) async fn describe(client: &Client, names: &[TopicName]) -> Result<Described, Failure> {
     let admin = client.admin();
-    // The single-topic call tries several brokers, since one with stale metadata may not know a new
-    // topic.
+    // For a single topic, use `describe_topic`, which tries several brokers. A broker with stale
+    // metadata may not know a newly created topic.
     if let [name] = names {
         let topic = admin.describe_topic(name).await;
         return Ok(vec![(name.clone(), topic.map(TopicView::from).map_err(Failure::from))]);

@@ -14,16 +14,16 @@ use tidelog_types::{Offset, TopicPartition};
 use super::{compacted_topics, list};
 use crate::terminal::Failure;
 
-/// If at most this many records are requested, the search runs on every topic, because a topic that
-/// is not compacted now may still have gaps from an earlier cleanup policy or an import. For more
-/// records it runs only on compacted topics, because the search reads every record an extra time.
+/// The largest N for which "the last N records" is exact on every topic. Finding them means reading
+/// them an extra time, so for a larger N this is done only on compacted topics. Other topics rarely
+/// have gaps in their offsets, for example from an earlier cleanup policy.
 const ALWAYS_SEARCH_MAX: u64 = 10_000;
 
 /// How many partitions are searched concurrently.
 const CONCURRENCY: usize = 8;
 
-/// For each partition, the range of offsets that holds its last `count` records, or all of its records
-/// if it has fewer.
+/// For each partition, the range of offsets that holds its last `count` records, or all of its
+/// records if it has fewer.
 pub(crate) async fn last_records(
     client: &Client,
     partitions: &[TopicPartition],

@@ -12,7 +12,8 @@ pub(crate) use last_records::last_records;
 
 use crate::terminal::Failure;
 
-/// Returns the offset at `at` for each partition, in the order of `partitions`.
+/// Looks up one offset in each partition, in the order of `partitions`. `at` selects which, such as
+/// the earliest or the latest.
 ///
 /// # Errors
 /// If the lookup fails for any partition.

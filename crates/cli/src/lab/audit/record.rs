@@ -59,7 +59,8 @@ pub fn fingerprint(parts: &[&[u8]]) -> u64 {
     hash
 }
 
-/// The splitmix64 finalizer (Steele, Lea, Flood 2014). Every input bit affects every output bit.
+/// Scrambles the bits of a number, so that every input bit affects every output bit. This is the
+/// last step of the splitmix64 generator (Steele, Lea, Flood 2014).
 #[must_use]
 pub const fn mix(x: u64) -> u64 {
     let x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);

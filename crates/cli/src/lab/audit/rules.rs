@@ -110,7 +110,7 @@ pub(super) fn origin(
             });
             continue;
         };
-        // `durability` has already compared acked records with their acks.
+        // Skip acked records: the `durability` check has already verified their content.
         if ack_at(acks, partition, offset).is_some() {
             continue;
         }
@@ -137,7 +137,11 @@ pub(super) fn producer_order(reads: &[Read], verdict: &mut Verdict) {
         if id.sequence < *newest {
             let (newest, partition, offset) = (*newest, read.partition, read.offset);
             verdict.add_fault(Fault::OutOfOrder, 1, || {
-                format!("{} at {partition}@{offset} is stored after sequence {newest}", name(id))
+                format!(
+                    "{} at {partition}@{offset} is stored after that producer's later record \
+                     {newest}",
+                    name(id)
+                )
             });
         }
         *newest = id.sequence.max(*newest);

@@ -32,7 +32,8 @@ pub(crate) struct ConsumeArgs {
     #[command(flatten)]
     load: LoadArgs,
     /// Number of records to write to the temporary topic before measuring [default: 1000000]. With
-    /// --topic, the minimum number to read [default: all]
+    /// --topic, nothing is written, and reading stops after at least this many records [default:
+    /// all]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     records: Option<u64>,
 }

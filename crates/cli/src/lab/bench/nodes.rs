@@ -37,7 +37,10 @@ pub(super) async fn in_work_dir<T>(
     // An interrupt drops the cluster, which kills the brokers, and removes temporary data.
     let done = interrupt.race(work(work_dir.path())).await.ok_or_else(interrupted)?;
     done.map_err(|failure| {
-        failure.next_step(format!("data and logs are kept in {}", work_dir.keep().display()))
+        failure.next_step(format!(
+            "the brokers' data and log files are kept in {}",
+            work_dir.keep().display()
+        ))
     })
 }
 
@@ -196,8 +199,8 @@ pub(super) async fn serving(
     topic.offsets(&client, OffsetAt::Latest).await.map(drop)
 }
 
-/// Polls `holds` until it returns true. Errors are retried until the deadline, because a broker
-/// that is being killed may fail requests.
+/// Polls the condition `holds` until it returns true. Errors are retried until the deadline,
+/// because a broker that is being killed may fail requests.
 pub(super) async fn until(
     message: &str,
     within: Duration,

@@ -29,7 +29,8 @@ impl Payloads {
         Self((0..PAYLOADS).map(|_| payload()).collect())
     }
 
-    /// Values of this size that compress like JSON events: fixed field names, random numbers.
+    /// Generates values of the given size that compress about as well as JSON events, because they
+    /// have fixed field names and random numbers.
     pub(super) fn text(bytes: u32) -> Self {
         let (bytes, mut random) = (bytes as usize, rand::rng());
         let mut payload = || {

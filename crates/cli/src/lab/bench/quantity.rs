@@ -1,5 +1,5 @@
-//! Flags that count bytes or seconds. A bare number is in the flag's own unit; any other size or
-//! duration is converted to that unit.
+//! Parses flags whose value is a size or a duration. A number without a unit is in the unit that
+//! the flag documents, such as MiB. A value with a unit, such as `1GiB`, is converted to that unit.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;

@@ -49,7 +49,8 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Creates the schedule for one of `clients` that together send `rate` records per second.
+    /// Creates the send schedule of one client. `rate` is the total in records per second, which is
+    /// divided evenly among `clients` clients.
     pub(super) fn new(begun: Instant, rate: Option<u64>, clients: u32) -> Self {
         let per_tick = |rate| rate as f64 * TICK.as_secs_f64() / f64::from(clients);
         Self { begun, per_tick: rate.map(per_tick) }

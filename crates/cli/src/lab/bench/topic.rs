@@ -83,7 +83,8 @@ pub(super) async fn with_topic<T>(
     match (done, delete(client, &name).await) {
         (done, Ok(())) => done,
         (Ok(_), Err(failure)) => Err(failure),
-        // The topic may never have been created, so report the original failure.
+        // The topic does not exist, probably because the benchmark failed before creating it.
+        // Report the benchmark's failure, not the failed deletion.
         (Err(failure), Err(undeleted)) if undeleted.is_unknown_topic() => Err(failure),
         (Err(failure), Err(_)) => Err(failure.next_step(format!(
             "topic {name} could not be deleted; remove it with: tidelog topic delete {name}"

@@ -47,8 +47,8 @@ impl Sums {
         sum.checksum = sum.checksum.wrapping_add(placed);
     }
 
-    /// Describes how the counts and checksums of the records that were `read` back differ from
-    /// these, or returns `None` if they match.
+    /// Compares the record counts and checksums of the acked records (`self`) with those of the
+    /// records read back (`read`). Describes the difference, or returns `None` if they match.
     fn difference(&self, read: &Self) -> Option<String> {
         let mut differ =
             (0..).zip(self.0.iter().zip(&read.0)).filter(|(_, (own, read))| own != read);

@@ -133,7 +133,7 @@ impl Load {
         Ok(())
     }
 
-    /// Like [`Load::join`], and reports progress to `step`.
+    /// Like [`Load::join`], and shows the progress on stderr through `step`.
     pub(super) async fn join_with_progress(&mut self, mut step: Step) -> Result<(), Error> {
         let stats = Arc::clone(&self.stats);
         let report_progress = async {
@@ -151,9 +151,9 @@ impl Load {
     }
 }
 
-/// Returns the limit on unacked records per producer, chosen so that at most an eighth of all
-/// records are in flight. Records then remain to be sent at the halfway point, when the leader is
-/// killed, and acks have shown by then which partition each key maps to.
+/// Returns the limit on unacked records per producer, which keeps at most an eighth of all records
+/// in flight. The demo kills a leader once half of the records are acked. Without the limit, a
+/// short run could have sent every record by then.
 pub(super) fn in_flight_max(args: &Args) -> usize {
     let share = args.records / u64::from(args.producers) / 8;
     share.clamp(1, IN_FLIGHT_MAX) as usize
@@ -184,8 +184,8 @@ struct Sent {
     hash: u64,
     bytes: u64,
     invoked_us: u64,
-    /// The partition whose in-flight count includes this record, or `None` if no ack had yet shown
-    /// which partition the record's key maps to.
+    /// The partition in whose count of in-flight records this record was included. `None` if the
+    /// partition was unknown at send time, because no record with the same key had been acked yet.
     counted: Option<PartitionId>,
 }
 

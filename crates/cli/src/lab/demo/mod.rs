@@ -47,8 +47,9 @@ pub struct Args {
     /// Number of concurrent producers
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub producers: u32,
-    /// Directory for data, logs and acks, kept afterwards [default: a temporary directory, kept
-    /// only on failure]
+    /// Directory for the brokers' data and log files, and for the files that list the acknowledged
+    /// records; it is not deleted afterwards [default: a temporary directory, deleted unless the
+    /// demo fails]
     #[arg(long)]
     pub dir: Option<PathBuf>,
     /// Use the cluster given by --bootstrap, --context or the environment. No brokers are killed
@@ -145,7 +146,8 @@ fn print(globals: &Globals, report: &Report) {
     }
 }
 
-/// The error for a failed audit. `more` is appended to the note about the files that were kept.
+/// Builds the error for a failed audit. It tells the user where the run's files are kept, followed
+/// by the text in `more`.
 fn audit_failed(work_dir: WorkDir, more: &str) -> Failure {
     let failure =
         Failure::new("the audit failed: the cluster violated a durability or ordering guarantee");
@@ -166,7 +168,10 @@ async fn run_read_back(
 
 /// Keeps the working directory, and returns a message with its path.
 fn kept(work_dir: WorkDir) -> String {
-    format!("data, logs and acks are kept in {}", work_dir.keep().display())
+    format!(
+        "broker data, broker logs and the lists of acked records are kept in {}",
+        work_dir.keep().display()
+    )
 }
 
 fn failed(err: Error) -> Failure {

@@ -25,9 +25,9 @@ pub struct Report {
     /// `--existing`.
     #[serde(flatten)]
     pub kill: Option<Kill>,
-    /// The longest time between two consecutive acks of a partition. If a leader was killed, only
-    /// its partition is measured, starting at the last ack before the kill. Otherwise all
-    /// partitions are.
+    /// The longest time between two consecutive acks from the same partition, in milliseconds. If a
+    /// leader was killed, this covers only that leader's partition, from the last ack before the
+    /// kill. Otherwise it covers all partitions.
     pub gap_ms_max: f64,
     /// Acked records per second, including the failover pause.
     pub records_per_s: f64,

@@ -94,7 +94,8 @@ async fn kill_under_load(
                 last_update = Instant::now();
                 step.reach(stats.acked());
             }
-            // If the load finishes first, kill the leader anyway. The report shows the actual count.
+            // If the producers finish before the thresholds are reached, kill the leader anyway.
+            // The report shows how many records were actually in flight.
             let due = stats.acked() >= records / 2 && stats.in_flight(VICTIM) >= in_flight_min;
             due || load.is_done()
         })

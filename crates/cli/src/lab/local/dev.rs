@@ -56,7 +56,8 @@ async fn run(args: DevArgs) -> Result<(), Error> {
         signal(SignalKind::interrupt()).map_err(Error::at("watch", Path::new("signals")))?;
     let mut terminations =
         signal(SignalKind::terminate()).map_err(Error::at("watch", Path::new("signals")))?;
-    // Unlike in `WorkDir::new`, a given directory may hold the data of an earlier run.
+    // Don't pass `--dir` to `WorkDir::new`, which requires an empty directory: `dev` can restart a
+    // cluster from the data of an earlier run.
     let work_dir = match &args.dir {
         Some(dir) => WorkDir::Given(std::path::absolute(dir).map_err(Error::at("find", dir))?),
         None => WorkDir::new(None, "tidelog-dev-")?,

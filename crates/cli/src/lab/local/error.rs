@@ -80,7 +80,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// An [`Error::Io`] about `path`, for `map_err`.
+    /// Returns a function for `map_err` that wraps an I/O error with the failed action and `path`.
     pub(super) fn at(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::Io { action, path, source }

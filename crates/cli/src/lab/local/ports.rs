@@ -45,7 +45,8 @@ pub(super) fn listen_once(address: impl ToSocketAddrs) -> io::Result<()> {
 
 fn starting_point() -> u32 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    // Multiply by odd constants so that processes started together search far apart.
+    // Scramble the process id and the time, so that processes that start at the same moment search
+    // different parts of the port range.
     std::process::id().wrapping_mul(7_919) ^ now.subsec_nanos().wrapping_mul(31)
 }
 

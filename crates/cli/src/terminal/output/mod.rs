@@ -152,7 +152,8 @@ impl Output {
         let mut out = io::BufWriter::new(io::stdout().lock());
         let written = write(self.layout, &mut out).and_then(|()| out.flush());
         match written {
-            // The reader has exited. Ignore that, so that the exit code still reports the result.
+            // The process that reads our stdout, such as `head`, has exited. Ignore that, so that
+            // the exit code still reports the command's result.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             written => written,
         }

@@ -135,7 +135,8 @@ fn bytes(json: &RawValue) -> Result<Option<Bytes>, String> {
     {
         STANDARD.decode(base64).map_err(|error| format!("invalid base64: {error}"))?
     } else {
-        // Drop only the whitespace: parsing would reorder fields and round large numbers.
+        // Compact the JSON by removing whitespace outside strings. Parsing and serializing it again
+        // would reorder fields and round large numbers.
         let mut strings = Strings::default();
         json.bytes().filter(|byte| strings.contain(*byte) || !byte.is_ascii_whitespace()).collect()
     };
@@ -148,7 +149,8 @@ pub(crate) fn reason(error: &serde_json::Error) -> String {
     message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason).to_owned()
 }
 
-/// Headers in their order: a map, a list of objects, or kcat's list of names and values.
+/// A record's headers, in input order. The JSON may give them as a map, as a list of objects, or as
+/// kcat's flat list of alternating names and values.
 struct Headers(Vec<(String, Option<Bytes>)>);
 
 impl<'de> Deserialize<'de> for Headers {

@@ -19,9 +19,10 @@ pub(crate) struct Splitter {
     open: Document,
     depth: usize,
     strings: Strings,
-    /// The last byte of the open record that is not whitespace.
+    /// The last byte of the unfinished record, ignoring whitespace.
     last: u8,
-    /// The line of the `[` that encloses the records, until its `]`.
+    /// If the records are enclosed in a JSON array that is not closed yet, the line number of its
+    /// `[`.
     array: Option<u64>,
 }
 
@@ -59,7 +60,8 @@ impl Splitter {
         self.array.take().map(|line| Document { line, json: b"[".to_vec() })
     }
 
-    /// Whether `byte` only separates records.
+    /// Returns whether `byte` is a separator between records: whitespace, or a bracket or comma of
+    /// the enclosing array. `number` is the current line number.
     fn skips(&mut self, number: u64, byte: u8) -> bool {
         match (byte, self.array) {
             (b'[', None) => self.array = Some(number),

@@ -56,7 +56,8 @@ impl Sender {
                 self.on_stream_failure(error);
             }
             LeaderStatus::Dead(error) => {
-                // Failing the link also notifies the other partitions on this broker.
+                // Closing the shared produce stream also notifies the other partitions that this
+                // broker leads.
                 session.link.fail(error.clone());
                 self.on_stream_failure(error);
             }

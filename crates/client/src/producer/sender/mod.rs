@@ -128,8 +128,9 @@ impl Sender {
             if let Some(error) = self.topic_error() {
                 return Err(Ended(error));
             }
-            // With no batch to send, stop connecting to the leader, but let a producer epoch bump
-            // finish. If the bump started over for each new record, every record could time out.
+            // With no batch to send, stop connecting to the leader. But don't cancel a producer
+            // epoch bump: if the bump had to restart for each new record, every record could time
+            // out waiting for it.
             if self.to_replace.is_none() || self.session.is_none() {
                 self.preparing = None;
             }
@@ -233,7 +234,10 @@ impl Sender {
             (Arc::clone(&self.core), self.name.clone(), self.topic_id.clone());
         let last_error = Arc::clone(&self.last_error);
         let on_error = move |error: Error| {
-            debug!(err = %error, "cannot reach the partition's leader or bump the epoch, retrying");
+            debug!(
+                err = %error,
+                "cannot reach the partition's leader or bump the producer epoch, retrying"
+            );
             *last_error.locked() = Some(error);
         };
         self.leader_check = None;

@@ -65,8 +65,8 @@ impl Sender {
             fail(batch, reason.clone());
         }
         if self.to_replace.is_some() && self.preparing.is_some() {
-            // An epoch bump is already in progress. If it started over for each failed batch, it
-            // might never finish.
+            // An epoch bump is already in progress. Don't restart it: if every failed batch did,
+            // the bump might never finish.
             return;
         }
         let to_replace = self.window.identity();

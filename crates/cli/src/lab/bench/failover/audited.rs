@@ -63,8 +63,8 @@ impl Run {
         let id = stamp
             .map(|Stamp { client, number, .. }| RecordId { producer: client, sequence: number });
         let (partition, offset) = (record.partition, record.offset);
-        // The audit checks that a key stays in one partition. These records have no keys, so use
-        // the partition number, which always passes that check.
+        // The audit checks that a key stays in one partition. These records have no keys, so pass
+        // the partition number as the key, which always satisfies that check.
         Read { partition, offset, id, key: u64::from(partition.0), hash: hash(value) }
     }
 }

@@ -67,8 +67,8 @@ pub(crate) struct FailoverArgs {
     /// Number of brokers to start
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
     nodes: u32,
-    /// Directory for data and logs, kept afterwards [default: a temporary directory, kept only on
-    /// failure]
+    /// Directory for the brokers' data and log files; it is not deleted afterwards [default: a
+    /// temporary directory, deleted unless the benchmark fails]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
@@ -232,9 +232,9 @@ impl Round {
 const COLUMNS: &[Column] = &[
     Column::number("FAILED LEADER"),
     Column::number("NEW LEADER"),
-    Column::number("UNAVAILABLE MS"),
-    Column::number("LONGEST ACK GAP DURING REJOIN MS"),
-    Column::number("REJOIN TO IN SYNC MS"),
+    Column::number("PARTITION UNAVAILABLE (MS)"),
+    Column::number("LONGEST WAIT FOR AN ACK DURING CATCH-UP (MS)"),
+    Column::number("OLD LEADER'S CATCH-UP TIME (MS)"),
 ];
 
 impl Report {

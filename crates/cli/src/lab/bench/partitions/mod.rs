@@ -35,8 +35,8 @@ pub(crate) struct PartitionsArgs {
     /// Number of brokers to start
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
     nodes: u32,
-    /// Directory for data and logs, kept afterwards [default: a temporary directory, kept only on
-    /// failure]
+    /// Directory for the brokers' data and log files; it is not deleted afterwards [default: a
+    /// temporary directory, deleted unless the benchmark fails]
     #[arg(long)]
     dir: Option<PathBuf>,
 }

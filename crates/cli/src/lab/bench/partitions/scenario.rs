@@ -121,7 +121,7 @@ impl Writer {
     }
 }
 
-/// Returns the position of sample `number` when `count` samples are spread evenly over `whole`.
+/// Picks `count` evenly spaced indexes from `0..whole`, and returns the one at position `number`.
 fn spread(number: u32, count: u32, whole: u32) -> u32 {
     (u64::from(number) * u64::from(whole) / u64::from(count)) as u32
 }

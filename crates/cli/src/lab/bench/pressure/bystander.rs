@@ -16,8 +16,8 @@ use super::super::payload::Payloads;
 use super::super::progress::Counter;
 use super::super::topic::REPLICAS;
 
-/// The size of each write. It matches a typical log entry of the partition that is written at full
-/// speed.
+/// The size of each write. It matches a typical log entry of the hot-partition workload, which
+/// produces to one partition as fast as possible.
 const WRITE_BYTES: u32 = 512 * 1024;
 
 /// Appends to and syncs one plain file per replica. It writes as many bytes as the hot-partition

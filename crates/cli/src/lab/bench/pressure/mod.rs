@@ -51,15 +51,15 @@ pub(crate) struct PressureArgs {
     /// limit
     #[arg(long, default_value_t = 0, value_name = "MIB", value_parser = quantity::parser(Unit::Mebibytes, 0..=10_240_u32))]
     partition_rate_max: u32,
-    /// For comparison, stop the brokers from throttling disk reads and bulk writes in favor of
-    /// small writes (`storage.read_percent` and `limits.bulk_write_bytes`)
+    /// Turn off the brokers' throttling of disk reads and bulk writes (`storage.read_percent` and
+    /// `limits.bulk_write_bytes`), to measure how much it protects the latency of small writes
     #[arg(long, alias = "no-giving-way")]
     no_throttling: bool,
     /// Number of brokers to start
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
     nodes: u32,
-    /// Directory for data and logs, kept afterwards [default: a temporary directory, kept only on
-    /// failure]
+    /// Directory for the brokers' data and log files; it is not deleted afterwards [default: a
+    /// temporary directory, deleted unless the benchmark fails]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
@@ -213,8 +213,8 @@ const COLUMNS: &[Column] = &[
     Column::number("P99 MS"),
     Column::number("P99.9 MS"),
     Column::number("MAX MS"),
-    Column::number("MEDIAN OF ROUND P99S MS"),
-    Column::number("P99 VS NO COMPETING LOAD"),
+    Column::number("MEDIAN PER-ROUND P99 (MS)"),
+    Column::number("P99 RATIO (WITH/WITHOUT COMPETING LOAD)"),
 ];
 
 impl Report {
