@@ -28,8 +28,8 @@ const LINGER: Duration = Duration::from_millis(250);
 /// How long the Raft node may take to shut down in the background after its broker is dropped.
 const DROP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The shutdown timeout divided by this number is the time that client streams get to end, after
-/// the broker has transferred its leaderships.
+/// Client streams get one quarter (1 / this number) of the shutdown timeout to end. The broker uses
+/// the time before that to transfer its leaderships.
 const STREAMS_SHARE: u32 = 4;
 
 /// The bound and advertised addresses of a listener.
@@ -177,7 +177,7 @@ impl Broker {
     /// # Errors
     /// See [`RunError`].
     pub async fn wait(&self) -> Result<(), RunError> {
-        // An error means that the task is gone. Its join handle tells why.
+        // An error means that the broker's background task has ended. Its join handle tells why.
         let _ = self.ended.clone().wait_for(|ended| *ended).await;
         match self.take_main_task() {
             // An earlier call of `wait` already returned the reason why the broker stopped.

@@ -34,8 +34,8 @@ pub(crate) async fn serve(core: Option<Arc<Core>>, listener: &mut dyn Listener) 
             .header_read_timeout(limits::HTTP_HEAD_TIMEOUT)
             .serve_connection(TokioIo::new(io), TowerToHyperService::new(router(state)));
         connections.spawn(async move {
-            // Limit the connection's lifetime, or a client that never reads would hold its permits
-            // forever.
+            // Limit the connection's lifetime. Otherwise a client that never reads its response
+            // would forever count against the limits on connections and on metrics pages.
             match timeout(limits::HTTP_CONNECTION_TIMEOUT, connection).await {
                 Ok(Ok(())) => {}
                 Ok(Err(err)) => debug!(%err, "HTTP connection failed"),

@@ -47,8 +47,8 @@ pub struct Core {
     pub(crate) subscribed: Arc<Budget>,
     /// The memory budget for partially received requests and large unsent responses.
     received: Arc<Budget>,
-    /// Limits concurrent decompressions of large produced batches and of batches read by
-    /// `FetchRecords`.
+    /// Limits how many large decompressions run concurrently. Validating a large produced batch
+    /// takes a permit, and so does decoding batches for `FetchRecords`.
     pub(crate) decompression_slots: Arc<Semaphore>,
     /// Limits concurrent validations of small compressed batches.
     pub(crate) validation_slots: Arc<Semaphore>,

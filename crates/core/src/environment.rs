@@ -38,7 +38,8 @@ pub struct Environment {
     pub lock_data_dir: bool,
     /// This broker's version and supported feature levels.
     pub software: Software,
-    /// The latency of disk syncs. It stays empty if the disk does not measure them.
+    /// A histogram of how long disk syncs take. It stays empty if the disk implementation does not
+    /// time its syncs.
     pub syncs: Arc<Histogram>,
 }
 

@@ -12,8 +12,9 @@ use crate::v1::Error;
 
 const TYPE_URL: &str = "type.googleapis.com/tidelog.v1.Error";
 
-// Stock gRPC clients drop a status whose trailers exceed 8 KiB, and messages can quote user input.
-// The trailers hold the summary twice (percent-encoded and in base64) and the message once.
+// Error messages can quote user input, and standard gRPC clients drop a status whose trailers
+// exceed 8 KiB, so both texts are truncated. The trailers hold the status's short summary twice
+// (percent-encoded and in base64) and the error's full message once.
 const SUMMARY_BYTES_MAX: usize = 512;
 const MESSAGE_BYTES_MAX: usize = 3 << 10;
 

@@ -40,8 +40,8 @@ pub(crate) struct Admission<S> {
     pub(super) inner: S,
 }
 
-/// Resources to hold until a response has been sent. Services add this to the response's
-/// extensions.
+/// Memory reservations and permits that must be held until a response has been sent. A gRPC service
+/// attaches them to its response as an HTTP extension.
 #[derive(Clone, Debug)]
 pub(crate) struct ResponseGuard {
     _held: Arc<dyn Send + Sync + std::fmt::Debug>,
@@ -149,7 +149,8 @@ impl HttpBody for RequestBody {
         if this.rejected {
             return Poll::Ready(None);
         }
-        // tonic polls again only after consuming all complete messages, so release their bytes.
+        // tonic polls this body again only after it has consumed all complete messages, so the
+        // memory reserved for those messages can be released now.
         if this.streams {
             this.memory.shrink_to(this.cursor.pending);
         }
@@ -285,7 +286,8 @@ impl<T: Unpin> HttpBody for ResponseBody<T> {
     }
 
     fn is_end_stream(&self) -> bool {
-        // Reporting the end early would make HTTP/2 drop the body and release its reservations.
+        // Never report the end of the body in advance. HTTP/2 would drop the body, and so release
+        // its memory reservations, before the data has been sent.
         false
     }
 }

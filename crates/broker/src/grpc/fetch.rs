@@ -56,7 +56,8 @@ struct Fetch {
     wait: Duration,
     bytes_min: usize,
     bytes_max: usize,
-    /// Bytes that the client still accepts. Negative after a response that exceeded the credit.
+    /// How many more bytes the client has allowed the broker to send (flow control). It is negative
+    /// after a response that was larger than the remaining allowance.
     credit: i64,
     /// The reservation for the response that HTTP/2 is sending.
     memory: Option<Reservation>,
@@ -81,7 +82,9 @@ impl Fetch {
         let mut reader = session.reader(at, start).await?;
         match open.until.and_then(|until| until.until) {
             Some(Until::Offset(offset)) => {
-                let negative = || invalid(format!("until is {offset}, but must not be negative"));
+                let negative = || {
+                    invalid(format!("the end offset `until` is {offset}, but must not be negative"))
+                };
                 reader.stop_at(Offset::from_wire(offset).ok_or_else(negative)?);
             }
             Some(Until::End(true)) => reader.stop_at(reader.retained().end),

@@ -61,7 +61,8 @@ pub(crate) fn serve_clients(
         .add_service(limited!(TopicAdminServiceServer::new(services.clone())))
         .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))
         .add_service(reflection().build_v1().expect(DESCRIPTORS_ARE_VALID))
-        // Many tools, and Python's grpcio-reflection, only know this older version.
+        // Many tools, and Python's grpcio-reflection, support only this older version of gRPC
+        // reflection.
         .add_service(reflection().build_v1alpha().expect(DESCRIPTORS_ARE_VALID));
     let inner = Lifecycle { core: Arc::clone(core), inner: inner.prepare() };
     let service = Admission { core: Arc::clone(core), inner }.boxed_clone();
@@ -99,7 +100,8 @@ fn forwardable(services: &Services) -> Routes {
     let fetch = FETCH.served_by(limits::MESSAGE_BYTES_MAX, move |requests: Incoming<_>| {
         fetch::open(consumers.session(requests.metadata()), requests.boxed())
     });
-    // These exact paths take precedence over the generated `LogService`, which would copy batches.
+    // Route `Produce` and `Fetch` to our own handlers, which avoid copying record batches. These
+    // routes take precedence over the same methods of the generated `LogService`.
     let streams = Routes::default()
         .into_axum_router()
         .route_service(PRODUCE.path(), produce)

@@ -23,7 +23,8 @@ const PREFACE_BYTES: usize = 24;
 pub(crate) struct Connection {
     io: BoxedIo,
     closed: Fuse<BoxFuture<'static, ()>>,
-    /// The bytes of the preface that are still missing, and their timeout.
+    /// How many bytes of the client's HTTP/2 connection preface have yet to arrive, and the timeout
+    /// for receiving them.
     preface: (usize, Pin<Box<Sleep>>),
     _permit: OwnedSemaphorePermit,
 }

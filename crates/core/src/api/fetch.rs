@@ -147,7 +147,7 @@ impl Reader {
         let (replica, partition) = serving(&cluster, group, start.leader_epoch)?;
         let view = fresh_view(session, &cluster, &partition).await?;
         let position = start.position.ok_or_else(|| {
-            invalid("start is missing: set an offset, a time, or a bound (earliest or latest)")
+            invalid("the start position is missing: set an offset, a time, earliest or latest")
         })?;
         let next = resolve(&partition, view, &position).await?;
         if let (Spec::Offset(_), Some(epoch @ 0..)) = (position, start.previous_epoch) {
@@ -213,7 +213,8 @@ impl Reader {
     /// The range from the log start offset to the high watermark, as of the last read.
     #[must_use]
     pub fn retained(&self) -> std::ops::Range<Offset> {
-        // The high watermark may have advanced during the read.
+        // The stored high watermark can be behind `next` if more records were committed during the
+        // last read, so take the larger of the two.
         self.view.progress.log_start..self.view.progress.high_watermark.max(self.next)
     }
 

@@ -80,7 +80,8 @@ pub(super) async fn find_offset(
                 hinted = error.leader.map(|hint| hint.broker());
                 sleep(RETRY_DELAY).await;
             }
-            // Drop the leader hint, or the client would redirect its own call to that broker.
+            // Remove the leader hint from the error. It applies only to this internal lookup, and
+            // would make the client redirect its whole call to that broker.
             found => return found.map_err(|error| error.with_leader(None)),
         }
     }
@@ -160,7 +161,8 @@ async fn look_up(
 ) -> Result<ListedOffset, Error> {
     let leader_epoch = partition.leadership().borrow().term.to_leader_epoch();
     let high_watermark = view.progress.high_watermark;
-    let missing = "spec is missing: set an offset, a time, or a bound (earliest or latest)";
+    let missing =
+        "`spec` (the position to look up) is missing: set an offset, a time, earliest or latest";
     let spec = item.spec.as_ref().and_then(|spec| spec.spec.as_ref());
     let (offset, time_ms) = match spec.ok_or_else(|| invalid(missing))? {
         spec @ Spec::Offset(_) => {

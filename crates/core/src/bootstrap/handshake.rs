@@ -63,7 +63,8 @@ struct Phase {
 impl Handshake {
     /// Creates the state for a broker that found `identity` in its data directory.
     pub(crate) fn new(config: &Config, levels: FeatureLevels, identity: Option<&Identity>) -> Self {
-        // A forming cluster has no registered brokers, and its peers need the cluster id to join.
+        // The broker that is forming a new cluster reports the cluster id at once. The other
+        // initial brokers need the id to join, and there is no metadata to catch up with yet.
         let named = identity.is_some_and(|identity| identity.forming);
         let phase = Phase { identity: identity.cloned(), named, ..Phase::default() };
         Self {
@@ -105,13 +106,14 @@ impl Handshake {
         self.levels
     }
 
-    /// Supplies the metadata that later responses are based on.
+    /// Connects the handshake to the cluster metadata. Later responses use it to report the
+    /// registered brokers and the feature level.
     pub(crate) fn follow(&self, machine: watch::Receiver<Arc<Machine>>) {
         self.phase.write_locked().machine = Some(machine);
     }
 
-    /// Builds a handshake request. Unlike a response, it includes the cluster id before catching
-    /// up.
+    /// Builds a handshake request. A request includes this broker's cluster id even if the broker
+    /// has not caught up with the metadata, whereas a response omits it until then.
     pub(crate) fn question(&self) -> PeerIdentity {
         let phase = self.phase.read_locked();
         let cluster_id = phase.identity.as_ref().map(|identity| identity.cluster_id.clone());
@@ -157,8 +159,8 @@ impl Handshake {
         }
         let (id, machine) = (BrokerId(request.broker_id), machine.borrow());
         match request.incarnation {
-            // Incarnation 0 means that the requester has an empty data directory. It would rejoin
-            // as the same Raft node as before, so check its broker id alone.
+            // The requesting broker has an empty data directory, so it has no incarnation number
+            // yet and sends 0. Check by its broker id alone whether it was removed.
             0 => machine.was_removed(id),
             _ if identity.cluster_id != request.cluster_id => false,
             incarnation => machine.has_removed(NodeId::new(id.0, incarnation)),
@@ -190,7 +192,7 @@ pub(crate) async fn catch_up(
                 wait_for_next_quorum_check(&cluster).await;
             }
             Err(err) => {
-                debug!(%err, "not caught up with the metadata");
+                debug!(%err, "this broker failed to catch up with the cluster metadata");
                 formation::check_not_removed(&formation::others(&config, &env, &handshake).await)
                     .map_err(|err| err.to_string())?;
                 sleep(RETRY_DELAY).await;

@@ -87,7 +87,8 @@ pub(crate) async fn announce(
 ) -> Result<(), String> {
     let broker = advertised.spec(&config, cluster.me.incarnation);
     let command = Command::RegisterBroker { broker };
-    // Once the broker receives metadata, `registry` keeps its registration up to date.
+    // Stop once this broker appears in its own copy of the metadata. From then on, the `registry`
+    // module keeps its registration up to date.
     while cluster.machine().broker(config.broker()).is_none() {
         match send_command(&config, &env, &command).await {
             Ok(_) => debug!("registered this broker through a seed broker"),

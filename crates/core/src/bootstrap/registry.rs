@@ -92,7 +92,8 @@ pub(crate) async fn follow(
             register(&cluster, &config, &advertised, &machine).await?
         };
         let retry_delay = if is_done { Duration::MAX } else { RETRY_DELAY };
-        // If the step above has already changed the metadata, this returns immediately.
+        // Wait for the next metadata change. If forming the cluster or registering has just changed
+        // the metadata, the wait ends immediately.
         if let Ok(Err(_)) = timeout(retry_delay, changes.changed()).await {
             return Ok(());
         }

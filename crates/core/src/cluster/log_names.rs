@@ -19,7 +19,9 @@ use tidelog_types::sync::RwLockExt;
 /// The metadata to look names up in. It is global because the logger is.
 static METADATA: RwLock<Option<Arc<Machine>>> = RwLock::new(None);
 
-/// A partition id. The match includes adjacent slashes, so that part of a path fails to parse.
+/// Finds partition ids (`<topic id>-<partition>`) in a log line. Ids inside file paths must stay
+/// unchanged, so the pattern also captures a slash before or after the id. Such a match does not
+/// parse as a partition id, and `replace_ids` leaves it alone.
 static PARTITION_ID: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new("/?[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}-[0-9]+/?")
         .expect("the pattern is valid")

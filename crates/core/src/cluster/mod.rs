@@ -44,7 +44,7 @@ pub(crate) struct Cluster {
     pub(crate) hosted: Hosted,
     pub(crate) peers: Peers,
     pub(crate) producer_ids: ProducerIds,
-    /// Notified when a quarantined replica should be reopened.
+    /// Notified when a replica that was taken offline for repair (quarantined) should be reopened.
     pub(crate) reopen: Notify,
     /// How long each unreachable broker has been down. `None` unless this broker is the controller.
     pub(crate) down_brokers: watch::Sender<Option<DownBrokers>>,
@@ -261,8 +261,8 @@ impl Cluster {
     pub(crate) fn serving(&self, group: RaftGroupId) -> Result<(Arc<Replica>, Leadership), Error> {
         let replica = self.hosted.find(group).ok_or_else(|| self.not_leader(group))?;
         if let ReplicaState::Quarantined(reason) = &replica.state {
-            // If another replica has become leader, a redirect is more useful than the quarantine
-            // error.
+            // The local replica is offline for repair. If another replica has become leader,
+            // redirecting the client is more useful than reporting that.
             let elsewhere = self.leader_hint(group);
             if elsewhere.is_some_and(|hint| hint.broker() != self.me.broker) {
                 return Err(self.not_leader(group));

@@ -18,7 +18,8 @@ const BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// takes an id when it starts, and 1,000 starts a second would take 35 years to exhaust them.
 const BLOCK_BITS: u32 = 40;
 
-/// The total bits of an id. JSON parsers that use doubles keep only 53.
+/// The total number of bits in a producer id. It is 53 because many JSON parsers store numbers as
+/// doubles, which would round a larger id.
 const ID_BITS: u32 = 53;
 
 /// The unused ids in this broker's block. They are discarded when the broker stops, which is

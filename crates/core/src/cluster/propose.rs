@@ -65,7 +65,8 @@ impl Cluster {
         if self.machine_changes().wait_for(|machine| machine.cluster().is_some()).await.is_err() {
             return;
         }
-        // Don't use `catch_up`: without a quorum, other callers would queue behind these retries.
+        // Don't call `catch_up`, which handles one attempt at a time. While there is no quorum,
+        // client calls that need it would have to wait behind these retries.
         let attempt =
             |deadline| async move { self.reach(self.read_index(deadline).await?, deadline).await };
         while let Err(error) = attempt(Instant::now() + CATCH_UP_TIMEOUT).await {

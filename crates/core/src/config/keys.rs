@@ -33,7 +33,7 @@ impl Key {
     pub(super) fn allowed(&self) -> String {
         match self.bounds {
             Some((least, most)) => format!("a {} from {least} to {most}", self.kind),
-            // A list of choices needs no article.
+            // A list of choices such as "`text` or `json`" reads correctly without a leading "a".
             None if self.kind.starts_with('`') => self.kind.to_owned(),
             None => format!("a {}", self.kind),
         }

@@ -99,8 +99,8 @@ impl Loading {
                 .put(key, value)
                 .map_err(|()| wrong(not_allowed(key, &format!("{value:?}"))));
         }
-        // An unknown variable in a config section is a mistake. Other variables may belong to the
-        // CLI.
+        // Reject an unknown variable whose name starts with that of a config section, such as
+        // `TIDELOG_RAFT_`: it must be a typo. Other `TIDELOG_*` variables may be meant for the CLI.
         let of_a_section = KEYS
             .iter()
             .filter_map(|key| key.name.split_once('.'))
@@ -122,7 +122,8 @@ impl Loading {
     }
 }
 
-/// Names a character that web pages and word processors substitute, and that is hard to spot.
+/// Looks in `line` for a character that web pages and word processors insert and that is hard to
+/// spot, such as a no-break space. Returns a hint to append to the parse error.
 fn pasted_character(line: &str) -> Option<&'static str> {
     line.chars().find_map(|c| match c {
         '\u{a0}' => Some("; the line contains a no-break space"),

@@ -28,7 +28,7 @@ pub struct UnitError {
 /// When the text is not a size, or does not fit 64 bits.
 pub fn parse_size(text: &str) -> Result<u64, UnitError> {
     let size = unsigned(text).parse::<bytesize::ByteSize>().ok();
-    // The library saturates on overflow.
+    // `bytesize` returns `u64::MAX` for a size that overflows, so reject that value.
     let bytes = size.map(|size| size.as_u64()).filter(|bytes| *bytes < u64::MAX);
     bytes.ok_or_else(|| UnitError { text: text.to_owned(), kind: "size", units: SIZE_UNITS })
 }
@@ -44,7 +44,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     if plain == "0" {
         return Ok(Duration::ZERO);
     }
-    // The library would read "1,500ms" as 1.5 ms, and "1:30:00" as a clock time.
+    // Reject these characters, because the duration parser would read "1,500ms" as 1.5 ms, and
+    // "1:30:00" as a clock time.
     if plain.contains([',', ':', '-', '+']) {
         return Err(error());
     }

@@ -115,7 +115,8 @@ impl Value for Span {
     const HINT: Option<&'static str> = Some(DURATION_UNITS);
 
     fn read(text: &str) -> Option<Self> {
-        // `--print-config` shows whole milliseconds, and must show the value that is in effect.
+        // Reject fractions of a millisecond. `--print-config` prints whole milliseconds, so it
+        // would show a different value from the one in effect.
         let is_whole = |duration: &Duration| duration.subsec_nanos().is_multiple_of(1_000_000);
         parse_duration(text).ok().filter(is_whole).map(Self)
     }
@@ -156,7 +157,8 @@ impl Value for PathBuf {
 
     fn read(text: &str) -> Option<Self> {
         let path = expand_home(Path::new(text));
-        // Otherwise the broker would create a directory named `$HOME` and store its data there.
+        // Reject a path with an unexpanded `~` or `$VARIABLE`. Otherwise the broker would create a
+        // directory that is literally named `$HOME` and store its data there.
         let unexpanded = path.to_string_lossy().starts_with(['~', '$']) && !path.exists();
         (!text.is_empty() && !unexpanded).then_some(path)
     }

@@ -135,7 +135,7 @@ async fn store_starts(led: &LocalCoordinator, starts: &[(GroupName, Vec<OffsetCh
     for groups in starts.chunks(CONCURRENCY_MAX) {
         let stores = groups.iter().map(|(name, starts)| async move {
             if let Err(err) = new_partitions::store(led, name, starts.clone()).await {
-                debug!(group = %name, %err, "start offsets of new partitions were not stored");
+                debug!(group = %name, %err, "failed to store a group's start offsets for new partitions");
             }
         });
         join_all(stores).await;
@@ -193,7 +193,7 @@ async fn propose(coordinator: &Coordinator, command: &Command) -> bool {
         Ok(Ok(_)) => true,
         // The group changed in the meantime. The next check sees its new state.
         Ok(Err(CommandError::Refused(rejection))) => {
-            debug!(coordinator = %coordinator.id(), err = rejection.message, "the coordinator rejected a group maintenance command");
+            debug!(coordinator = %coordinator.id(), err = rejection.message, "the coordinator rejected a command to expire a member or update a group's topics");
             true
         }
         Ok(Err(_)) | Err(_) => false,

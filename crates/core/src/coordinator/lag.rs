@@ -123,7 +123,8 @@ pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
             // Clear the measurement: stale lag is more misleading than none.
             core.lags.set(Measured::default());
             times = AppendTimes::default();
-            // The sender lives as long as the core.
+            // Sleep until the next scrape. The wait cannot fail, because `core` owns the channel's
+            // sender.
             let _ = scraped.wait_for(|scraped| Lags::wanted(*scraped)).await;
         }
         core.lags.set(measure_once(&core, &cluster, &mut times).await);
@@ -157,7 +158,8 @@ impl Position {
         Some(retained.end.0.saturating_sub(self.committed.max(retained.start).0))
     }
 
-    /// Whether the append time of the group's next record must still be looked up.
+    /// Whether the broker still has to look up when the group's next record was appended, to report
+    /// the age of the lag.
     fn lacks_age(&self) -> bool {
         self.appended.is_none() && !self.is_overrun() && self.records() > Some(0)
     }

@@ -28,8 +28,9 @@ struct Session {
     /// without a recorded heartbeat must have just joined.
     checked: bool,
     heartbeats: BTreeMap<(GroupName, MemberId), Instant>,
-    /// The members that must release partitions. The timestamp from the log identifies the
-    /// revocation, and the instant is when this leader first saw it.
+    /// The members that must release revoked partitions. Each has the log timestamp of the
+    /// revocation, which identifies it, and the local time at which this leader first saw the
+    /// revocation.
     revoking: BTreeMap<(GroupName, MemberId), (Timestamp, Instant)>,
     kafka: KafkaMemory,
 }
@@ -124,10 +125,12 @@ impl Sessions {
         }
     }
 
-    /// The time since the member's last heartbeat. If none is recorded, the time counts from when
-    /// this broker became leader, or for a member that joined later from the first call for that
-    /// member. Such a member can lack a record because `retain` drops a heartbeat that arrives
-    /// before the join is applied.
+    /// The time since the member's last heartbeat.
+    ///
+    /// If no heartbeat is recorded, the time counts from when this broker became leader. For a
+    /// member that joined after that, it counts from the first time that this function is called
+    /// for the member. Such a member can lack a recorded heartbeat because `retain` discards one
+    /// that arrives before the join is applied.
     pub(crate) fn silence(
         &self,
         coordinator: RaftGroupId,

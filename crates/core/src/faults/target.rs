@@ -9,7 +9,7 @@ pub(super) enum Target {
     Segment,
     /// A segment's index.
     Index,
-    /// The checkpoint of the state at a segment's start.
+    /// The snapshot of a log's state machine as of the start of a segment.
     Start,
     /// The vote log: one file with the Raft term and vote, the commit index and the last synced log
     /// position of every Raft group.
@@ -20,7 +20,8 @@ pub(super) enum Target {
     Identity,
     /// A segment that is being rewritten by repair or compaction.
     Rewrite,
-    /// Data set aside for the operator, or the marker of a log under repair.
+    /// Data that was moved out of a log and kept for the operator to inspect, or the file that
+    /// marks a log as under repair.
     Aside,
     Directory,
 }

@@ -45,7 +45,8 @@ impl Budget {
         self.take(bytes).then(|| Reservation { budget: Arc::clone(self), bytes })
     }
 
-    /// An empty reservation, which can grow.
+    /// Creates a reservation of zero bytes, which the caller can enlarge with
+    /// [`Reservation::grow`].
     pub fn empty(self: &Arc<Self>) -> Reservation {
         Reservation { budget: Arc::clone(self), bytes: 0 }
     }

@@ -12,18 +12,21 @@ use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 /// The memory of an idle broker, in bytes.
 pub(super) const MEMORY_BASE: u64 = 64 << 20;
 
-/// The copies of a batch in memory until it is acked: as received, and one for each of two
-/// followers.
+/// How many copies of a produced batch are in memory until it is acked: the received one, and one
+/// for each of two followers.
 pub(super) const IN_FLIGHT_COPIES: u64 = 3;
 
-/// The copies of a fetch response in memory: as read, and as sent.
+/// How many copies of a fetch response are in memory: the data read from the log, and the data
+/// being sent.
 pub(super) const FETCH_COPIES: u64 = 2;
 
-/// The copies of a decompressed batch in memory: its buffer is copied when it grows.
+/// How many copies of a decompressed batch can be in memory: two, because its buffer is copied when
+/// it grows.
 const INFLATE_COPIES: usize = 2;
 
-/// How many small compressed batches are validated at once: on half of `storage.read_threads`, so
-/// that the other half stays free for reads.
+/// The maximum number of small compressed batches that the broker validates concurrently. It is
+/// half of `storage.read_threads`, so that the other threads stay free for reads, but at least
+/// [`VALIDATIONS_MIN`].
 #[must_use]
 pub fn validations_max(config: &Config) -> usize {
     (config.storage.read_threads as usize / 2).max(VALIDATIONS_MIN)
@@ -46,8 +49,8 @@ pub(super) const FETCH_STREAM_BYTES: u64 = 128 << 10;
 /// decompressed batch, its retained records and a log entry.
 pub(super) const COMPACT_BYTES: u64 = 3 * COMPACT_DECOMPRESS_BYTES_MAX as u64;
 
-/// The most bytes that all subscriptions hold: their shared budget, plus the minimum that each
-/// chunk may hold beyond it.
+/// The most bytes that all subscriptions together hold in memory: their shared budget, plus the
+/// small reads that each subscription may still make when that budget is exhausted.
 pub(super) const SUBSCRIPTIONS_BYTES: u64 = (SUBSCRIBE_BYTES_MAX
     + SUBSCRIPTIONS_MAX * SUBSCRIPTION_CHUNKS_MAX * SUBSCRIBE_CHUNK_BYTES_MIN)
     as u64;

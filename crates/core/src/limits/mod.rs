@@ -96,7 +96,8 @@ pub const FETCH_RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// for before it responds.
 pub const FETCH_MIN_BYTES_MAX: usize = 1 << 20;
 
-/// The most flow-control credit of a fetch stream in bytes. Further credit is ignored.
+/// The most bytes that a client may allow a fetch stream to send ahead (its flow-control credit).
+/// The broker ignores credit above this.
 pub const FETCH_CREDIT_BYTES_MAX: u64 = 256 << 20;
 
 /// How long an idle fetch stream waits by default before it sends an empty response.
@@ -134,14 +135,16 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// read it.
 pub const COMPACTED_DECOMPRESSED_BYTES_MAX: usize = tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 
-/// A batch that decompresses to at most this many bytes is small: several are validated at once.
+/// The largest decompressed size of a single batch that still counts as small. The broker validates
+/// several small batches concurrently, but larger ones only one at a time.
 pub const SMALL_BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The lower bound on how many small compressed batches may be validated concurrently. See
 /// [`validations_max`].
 pub const VALIDATIONS_MIN: usize = 2;
 
-/// How many `FetchRecords` calls and validations of large batches decompress at once; others wait.
+/// How many large decompressions may run concurrently on a broker. Each `FetchRecords` call and
+/// each validation of a large produced batch counts as one. Others wait.
 pub const DECOMPRESSIONS_MAX: usize = 1;
 
 /// The most batches of one produce stream that may wait for validation. At the limit, the broker
@@ -236,7 +239,7 @@ pub const METRICS_PAGES_MAX: usize = 2;
 /// How long a connection of the HTTP listener may last.
 pub const HTTP_CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most consumer group partitions for which one broker measures lag.
+/// The most (consumer group, partition) pairs for which one broker measures consumer lag.
 pub const LAG_PARTITIONS_MAX: usize = 10_000;
 
 /// The timeout for receiving the headers of an HTTP request.

@@ -129,7 +129,11 @@ fn rows() -> Vec<Row> {
             "the broker stops reading the stream",
         ),
         row("default produce timeout", time(PRODUCE_TIMEOUT_DEFAULT), "`REQUEST_TIMED_OUT`"),
-        row("timeout of a produce or a topic change", time(TIMEOUT_MAX), "`INVALID_REQUEST`"),
+        row(
+            "timeout of a produce request or a topic change",
+            time(TIMEOUT_MAX),
+            "`INVALID_REQUEST`",
+        ),
         row(
             "default timeout of a topic change",
             time(ADMIN_TIMEOUT_DEFAULT),
@@ -148,18 +152,22 @@ fn rows() -> Vec<Row> {
             "`INVALID_REQUEST`",
         ),
         row(
-            "flow-control credit of a fetch stream",
+            "bytes that a client may allow a fetch stream to send ahead (flow-control credit)",
             size(FETCH_CREDIT_BYTES_MAX as usize),
             "further credit is ignored",
         ),
-        row("default wait of an idle fetch stream", time(FETCH_WAIT_DEFAULT), "an empty response"),
         row(
-            "wait of an idle fetch stream",
+            "default time that a fetch stream waits for new records",
+            time(FETCH_WAIT_DEFAULT),
+            "an empty response",
+        ),
+        row(
+            "time that a fetch stream may ask to wait for new records",
             format!("{} to {}", time(FETCH_WAIT_MIN), time(FETCH_WAIT_MAX)),
             "`INVALID_REQUEST`",
         ),
         row(
-            "time for a quorum to confirm a leader before it reads",
+            "time for a leader to confirm its leadership with a quorum before serving a read",
             time(LINEARIZE_TIMEOUT),
             "`NOT_LEADER_OR_FOLLOWER`",
         ),
@@ -187,12 +195,12 @@ fn rows() -> Vec<Row> {
             "`MESSAGE_TOO_LARGE`",
         ),
         row(
-            "decompressed size up to which several batches are validated at once",
+            "decompressed size of one batch that may be validated in parallel with others",
             size(SMALL_BATCH_BYTES_MAX),
             "larger batches are validated one at a time",
         ),
         keyed(
-            "small compressed batches validated at once: half of the read threads, at least 2",
+            "number of small compressed batches validated in parallel (half of the read threads, at least 2)",
             validations_max(&Config::default()).to_string(),
             "storage.read_threads",
             "the others wait for their turn",
@@ -210,10 +218,10 @@ fn rows() -> Vec<Row> {
         row(
             "decompressed size of a batch for `FetchRecords`",
             size(DECOMPRESSED_BYTES_MAX),
-            "`MESSAGE_TOO_LARGE`; `Fetch` still sends it",
+            "`MESSAGE_TOO_LARGE`; the batch can still be read with `Fetch`",
         ),
         row(
-            "`FetchRecords` calls and large produced batches that decompress at once",
+            "concurrent decompressions for `FetchRecords` calls and large produced batches",
             DECOMPRESSIONS_MAX.to_string(),
             "the others wait for their turn",
         ),
@@ -236,7 +244,7 @@ fn rows() -> Vec<Row> {
             "`INVALID_REQUEST`",
         ),
         row(
-            "partitions listed by `CanStop`, and per category by `ClusterHealth`",
+            "partitions named in a `CanStop` response, or in each list of a `ClusterHealth` response",
             HEALTH_PARTITIONS_MAX.to_string(),
             "the rest are only counted",
         ),
@@ -256,7 +264,11 @@ fn rows() -> Vec<Row> {
             GROUP_OFFSETS_MAX.to_string(),
             "`INVALID_REQUEST`",
         ),
-        row("long-poll time of a heartbeat", time(HEARTBEAT_WAIT_MAX), "`INVALID_REQUEST`"),
+        row(
+            "time that a consumer's heartbeat may wait for an assignment change",
+            time(HEARTBEAT_WAIT_MAX),
+            "`INVALID_REQUEST`",
+        ),
         row(
             "time that a call waits for a group coordinator to elect a leader",
             time(COORDINATOR_TIMEOUT),
@@ -268,7 +280,7 @@ fn rows() -> Vec<Row> {
             "`RESOURCE_EXHAUSTED` with a retry delay",
         ),
         row(
-            "flow-control credit of a subscription, in records",
+            "records that a client may allow a subscription to send ahead (flow-control credit)",
             SUBSCRIBE_CREDIT_MAX.to_string(),
             "further credit is ignored",
         ),
@@ -288,7 +300,7 @@ fn rows() -> Vec<Row> {
             "smaller responses",
         ),
         row(
-            "unsent chunks of records per subscription",
+            "partition reads that one subscription has buffered but not sent",
             SUBSCRIPTION_CHUNKS_MAX.to_string(),
             "reading pauses",
         ),
@@ -324,7 +336,7 @@ fn rows() -> Vec<Row> {
         ),
         row("concurrent metrics scrapes", METRICS_PAGES_MAX.to_string(), "others wait"),
         row(
-            "consumer group partitions whose lag is measured, per broker",
+            "(consumer group, partition) pairs whose lag one broker measures",
             LAG_PARTITIONS_MAX.to_string(),
             "`tidelog_group_partitions_unknown` counts the rest",
         ),

@@ -45,17 +45,17 @@ macro_rules! families {
 
 families! {
     "Producers" {
-        PRODUCE_BATCHES: Counter "tidelog_produce_batches_total" [], "Batches that were acked.";
-        PRODUCE_RECORDS: Counter "tidelog_produce_records_total" [], "Records that were acked.";
-        PRODUCE_BYTES: Counter "tidelog_produce_bytes_total" [], "Bytes of acked batches, as stored.";
+        PRODUCE_BATCHES: Counter "tidelog_produce_batches_total" [], "Produced batches that this broker has acknowledged.";
+        PRODUCE_RECORDS: Counter "tidelog_produce_records_total" [], "Produced records that this broker has acknowledged.";
+        PRODUCE_BYTES: Counter "tidelog_produce_bytes_total" [], "Bytes of produced batches that this broker has acknowledged, at their stored size.";
         PRODUCE_SECONDS: Histogram "tidelog_produce_seconds" [], "Latency from queueing a validated batch until it is acked (synced on a majority) or fails.";
-        PRODUCE_ERRORS: Counter "tidelog_produce_errors_total" ["code"], "Batches that failed, by error code (docs/errors.md).";
+        PRODUCE_ERRORS: Counter "tidelog_produce_errors_total" ["code"], "Produced batches that failed, by error code (docs/errors.md).";
         PRODUCE_THROTTLED: Counter "tidelog_produce_throttled_total" [], "Batches rejected by the in-flight memory limit or a partition's rate limit. Producers retry them.";
         IN_FLIGHT_BYTES: Gauge "tidelog_in_flight_bytes" [], "Bytes of batches waiting for an ack. Limited by limits.in_flight_bytes.";
     }
     "Consumers" {
         FETCH_BATCHES: Counter "tidelog_fetch_batches_total" [], "Batches sent to consumers.";
-        FETCH_RECORDS: Counter "tidelog_fetch_records_total" [], "Records sent to consumers. In compacted batches this counts offsets, including removed records.";
+        FETCH_RECORDS: Counter "tidelog_fetch_records_total" [], "Records sent to consumers. For compacted topics, it also counts the records that compaction has removed from the batches sent.";
         FETCH_BYTES: Counter "tidelog_fetch_bytes_total" [], "Bytes of batches sent to consumers.";
         FETCH_READ_SECONDS: Histogram "tidelog_fetch_read_seconds" [], "Latency of reads for consumers, from memory or disk.";
         FETCH_ERRORS: Counter "tidelog_fetch_errors_total" ["code"], "Fetches that failed, by error code.";
@@ -68,7 +68,7 @@ families! {
         KAFKA_REJECTED: Counter "tidelog_kafka_rejected_requests_total" [], "Kafka requests that were malformed, truncated, too large or unsupported. Each closed its connection.";
     }
     "Consumer groups" {
-        CONSUMER_GROUPS: Gauge "tidelog_consumer_groups" [], "Consumer groups that this broker coordinates, including those beyond the limit for per-group metrics.";
+        CONSUMER_GROUPS: Gauge "tidelog_consumer_groups" [], "Consumer groups that this broker coordinates, including those that get no metrics of their own because there are too many groups.";
         GROUP_MEMBERS: Gauge "tidelog_group_members" ["group"], "Members of the group.";
         GROUP_LAG_RECORDS: Gauge "tidelog_group_lag_records" ["group", "topic"], "Retained records that the group has not committed, over all partitions with a committed offset. An upper bound for compacted topics.";
         GROUP_LAG_SECONDS: Gauge "tidelog_group_lag_seconds" ["group", "topic"], "Age of the oldest record that the group has not committed, across all partitions. 0 if the group has caught up.";
@@ -83,7 +83,7 @@ families! {
         LEADERLESS: Gauge "tidelog_partitions_leaderless" [], "Replicas on this broker that know of no leader, or that lead without a quorum. Their partitions cannot be written or read.";
         LOG_BYTES: Gauge "tidelog_log_bytes" [], "Bytes of all replicas on disk.";
         UNSHOWN: Gauge "tidelog_replicas_unshown" [], "Replicas omitted from the per-partition metrics because the broker hosts more replicas than it reports on (docs/limits.md).";
-        PARTITION_HIGH_WATERMARK: Gauge "tidelog_partition_high_watermark" ["topic", "partition"], "The offset after the last committed record, reported by the leader. Its rate is the produce rate in records.";
+        PARTITION_HIGH_WATERMARK: Gauge "tidelog_partition_high_watermark" ["topic", "partition"], "The offset after the last committed record, reported by the leader. Its rate of increase is the number of records produced per second.";
         PARTITION_LOG_START: Gauge "tidelog_partition_log_start" ["topic", "partition"], "The log start offset, reported by the leader.";
         PARTITION_EPOCH: Gauge "tidelog_partition_leader_epoch" ["topic", "partition"], "The leader epoch (Raft term), reported by the leader. It increases with each election.";
         PARTITION_LOG_BYTES: Gauge "tidelog_partition_log_bytes" ["topic", "partition"], "Bytes of the replica on this broker's disk.";
@@ -105,7 +105,7 @@ families! {
         DISK_FREE_BYTES: Gauge "tidelog_disk_free_bytes" [], "Free bytes on the disk of data_dir.";
         DISK_FREE_MIN_BYTES: Gauge "tidelog_disk_free_min_bytes" [], "The free space below which the broker rejects records: storage.free_min.";
         LOW_ON_SPACE: Gauge "tidelog_low_on_space" [], "1 while free disk space is below storage.free_min.";
-        SCRUBBED_BYTES: Counter "tidelog_scrubbed_bytes_total" [], "Bytes that the scrubber has read to detect corruption.";
+        SCRUBBED_BYTES: Counter "tidelog_scrubbed_bytes_total" [], "Bytes read by the background check for corruption (scrubbing).";
         DAMAGE_FOUND: Counter "tidelog_damage_found_total" [], "Corrupt regions found on disk.";
         DAMAGE_REPAIRED: Counter "tidelog_damage_repaired_total" [], "Corrupt regions that were repaired.";
         COMPACTED_BYTES: Counter "tidelog_compacted_bytes_total" [], "Bytes removed by compaction.";

@@ -88,7 +88,8 @@ impl Peers {
             .map_err(|err| io::Error::new(io::ErrorKind::InvalidInput, err))?
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT)
-            // Calls time out before a ping does, so only idle pings can detect a dead connection.
+            // Ping even when no call is open. Calls time out sooner than a ping does, so pinging
+            // only during calls would never detect a dead connection.
             .keep_alive_while_idle(true)
             .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
             .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES);

@@ -26,7 +26,8 @@ impl Core {
     /// they authorize nothing.
     #[must_use]
     pub fn add_peer_services(self: &Arc<Self>, routes: Routes) -> Routes {
-        // Each call looks up the current server, which changes when the Raft node starts.
+        // The Raft service is replaced when the Raft node starts, so each call looks up the current
+        // one.
         let (for_exchange, for_others) = (self.raft.subscribe(), self.raft.subscribe());
         let exchange = EXCHANGE.served_by(RAFT_MESSAGE_BYTES_MAX, move |requests| {
             let server = for_exchange.borrow().clone();
@@ -41,7 +42,8 @@ impl Core {
         let controller = ControllerServiceServer::new(controller::Controller(Arc::clone(self)))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        // The exact path takes precedence over the generated service, which would copy the entries.
+        // Route the stream of Raft messages to our own handler, which avoids copying log entries.
+        // This route takes precedence over the same method of the generated service.
         let router = routes
             .into_axum_router()
             .route_service(EXCHANGE.path(), exchange)

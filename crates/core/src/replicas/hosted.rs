@@ -74,7 +74,8 @@ impl Replica {
         Self { group, topic, state, share, throttle, traffic, read_pause, batch_rules }
     }
 
-    /// The partition, or `None` for a coordinator or a quarantined replica.
+    /// The open partition. `None` if this is a group coordinator's replica, or if the replica is
+    /// offline for repair (quarantined).
     pub(crate) fn partition(&self) -> Option<&Partition> {
         match &self.state {
             ReplicaState::Open(partition) => Some(partition),

@@ -183,8 +183,8 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
         for node in live {
             alive_since.entry(node).or_insert_with(Instant::now);
         }
-        // Every new leadership is reported to the metadata, so only a metadata change can upset the
-        // balance.
+        // Skip the scan if the leaders were balanced and the metadata is unchanged. Every new
+        // leader reports to the controller, so any election would have changed the metadata.
         if changes.borrow_and_update().has_changed() || !is_balanced {
             let is_misplaced =
                 |replica: &Arc<Replica>| preferred_leader(&cluster, replica).is_some();

@@ -49,8 +49,8 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
         if due.is_empty() {
             let changed = match timeout(POLL_INTERVAL, changes.changed()).await {
                 Ok(changed) => changed,
-                // No partition is moving, so a new leadership cannot create work. Wait for the
-                // metadata.
+                // No partition is moving, so there is no need to poll for new leaderships. Sleep
+                // until the metadata changes.
                 Err(_) if is_all_settled(&cluster.machine()) => changes.changed().await,
                 Err(_) => Ok(()),
             };

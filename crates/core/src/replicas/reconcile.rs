@@ -92,7 +92,8 @@ async fn reconcile(
 ) -> bool {
     let mut wanted = wanted(cluster, machine);
     let left = if is_fresh {
-        // A topic stays in the metadata until its last replica is deleted, and its id is never
+        // Drop the Raft node's remaining state for topics that are no longer in the metadata. This
+        // is safe: a topic stays there until its last replica is deleted, and its id is never
         // reused.
         let is_gone = |group: RaftGroupId| machine.topic(group.topic).is_none();
         cluster.node.forget(|group| group != RaftGroupId::METADATA && is_gone(group));
@@ -179,7 +180,8 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
     all
 }
 
-/// Orders the replicas for opening, delaying those that start the first election.
+/// Orders the replicas for opening. A replica that will start its Raft group's first election is
+/// opened later, so that the other voters are ready for its vote requests.
 fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
     let mut placed: Vec<_> = wanted.into_iter().enumerate().collect();
     placed.sort_by_key(|(position, wanted)| match wanted.bootstrap {
@@ -189,7 +191,8 @@ fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
     placed.into_iter().map(|(_, wanted)| wanted)
 }
 
-/// Whether the voters match the assigned replicas, and no removed replica could still return.
+/// Whether the partition has no move in progress: its voters match its assigned replicas, and every
+/// removed replica has been told to delete its data.
 fn is_settled(partition: &Partition) -> bool {
     let voters: BTreeSet<_> = partition.voters.iter().map(|node| node.broker).collect();
     let target: BTreeSet<_> = partition.replicas.iter().copied().collect();
@@ -243,7 +246,8 @@ async fn open(cluster: &Arc<Cluster>, wanted: Wanted, limits: &LimitsConfig) -> 
     };
     cluster.hosted.put(Arc::new(Replica::new(group, topic, state, limits, rules)));
     if needs_repair {
-        // Start the repair only now, because it looks the replica up in `hosted`.
+        // Start the repair only after the replica was added to `hosted`, where the repair task
+        // looks it up.
         tokio::spawn(repair::repair_replica(Arc::clone(cluster), group));
     }
     true

@@ -30,7 +30,7 @@ pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
             // The metadata log is repaired when its next entry is written, so propose a no-op.
             let no_op = Command::ReportDeleted { node: cluster.me, topics: Vec::new() };
             if let Err(err) = cluster.propose(&no_op, Instant::now() + CATCH_UP_TIMEOUT).await {
-                warn!(%err, reason, "local metadata log stays corrupt until the next metadata change");
+                warn!(%err, reason, "cannot repair this broker's corrupt metadata log now; the next metadata change will repair it");
             }
             continue;
         }
@@ -44,7 +44,8 @@ pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
             }
         }
         warn!(%group, reason, "closed a corrupt replica for repair");
-        // `reconcile` now fails to reopen the replica, which starts the repair.
+        // Ask `reconcile` to reopen the replica. That fails because of the corruption, and the
+        // failure starts the repair.
         cluster.hosted.remove(group);
         cluster.reopen.notify_one();
     }

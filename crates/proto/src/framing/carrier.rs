@@ -26,10 +26,11 @@ pub trait Carrier: Message + Default + 'static {
 #[derive(Debug, Default)]
 pub struct Pieces {
     closed: VecDeque<Bytes>,
-    /// The buffer that small fields are appended to. It is sent after `closed`.
+    /// The buffer that small fields are still being appended to. It is sent after the finished
+    /// buffers in `closed`.
     open: BytesMut,
-    /// The capacity to reserve at a message's first small batch. Growing the buffer gradually would
-    /// copy the earlier batches again.
+    /// How many bytes to reserve in `open` when a message's first small batch is copied into it.
+    /// Reserving once avoids reallocations, which would copy the earlier batches again.
     capacity: usize,
 }
 

@@ -14,7 +14,8 @@ use super::{Caller, LARGE_BYTES};
 pub(super) struct Frames {
     caller: Caller,
     closed: VecDeque<Piece>,
-    /// The buffer that small frames are appended to. It is read after `closed`.
+    /// The buffer that small frames are still being appended to. It is read after the finished
+    /// buffers in `closed`.
     open: BytesMut,
     bytes: usize,
 }

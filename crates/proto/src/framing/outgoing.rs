@@ -12,8 +12,8 @@ use tonic::codegen::tokio_stream::Stream;
 use super::carrier::{Carrier, Pieces};
 use super::too_large;
 
-/// The sending side. A server ends its stream with a status in the trailers, and a client sends
-/// none.
+/// Which side of the call is sending. A server ends its stream with a gRPC status in the trailers,
+/// and a client sends no trailers.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Side {
     Client,

@@ -190,7 +190,8 @@ impl Assignment {
             let (load, member) = *class.by_load.first()?;
             (load <= limit).then_some((load, member, number))
         });
-        // The first candidate almost always fits, so a heap is cheaper than a full sort.
+        // The least loaded candidate can almost always take a partition, so popping from a heap is
+        // cheaper than sorting all candidates.
         let mut takers: BinaryHeap<_> = takers.map(Reverse).collect();
         while let Some(Reverse((_, taker, class))) = takers.pop() {
             if let Some(topic) = self.find_topic(giver, taker, class) {

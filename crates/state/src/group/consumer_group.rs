@@ -48,7 +48,8 @@ pub(super) struct Revocation {
     pub(super) to: Option<MemberId>,
     /// When the partition was revoked.
     pub(super) since: Timestamp,
-    /// Whether a seek has reset the offset since the revocation; see [`Group::is_fenced`].
+    /// Whether the partition's offset was reset (a seek) after the revocation began. The owner's
+    /// commits for it are then rejected; see [`Group::is_fenced`].
     pub(super) fenced: bool,
 }
 

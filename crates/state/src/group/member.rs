@@ -19,7 +19,7 @@ pub struct Subscription {
 /// A member's ownership of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ownership {
-    /// The group epoch in which the partition was granted.
+    /// The group epoch in which the partition was assigned to the member.
     pub granted: u32,
     /// Whether the partition was revoked and the member has yet to release it.
     pub revoking: bool,
@@ -47,7 +47,8 @@ pub struct Member {
     pub rebalance_timeout: Duration,
     /// The member epoch: the group epoch at the last change to this member's partitions.
     pub epoch: u32,
-    /// Increases whenever the member's heartbeat response changes.
+    /// A version number that increases whenever the member's heartbeat response changes. A
+    /// long-polling heartbeat waits for it to change.
     pub revision: u64,
     /// The partitions that the member owns, including revoked ones that it has yet to release.
     pub holdings: BTreeMap<Partition, Ownership>,

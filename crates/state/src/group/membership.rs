@@ -70,9 +70,9 @@ impl Group {
         let replaced =
             same_instance.as_ref().map(|same_instance| step.group.instance_history(same_instance));
         if let Some(same_instance) = &same_instance {
-            // The joining member replaces the static member with the same instance id. It inherits
-            // that member's partitions only if it is new: an existing member already has its own,
-            // and would have to release them in exchange.
+            // The joining member replaces the static member that has the same instance id. It
+            // inherits that member's partitions only if it was not in the group before. Otherwise
+            // it already has partitions of its own, which it would have to give up in exchange.
             step.remove(same_instance, (!known).then_some(&join.member));
         }
         let resolved = step.replace_topics(merged);

@@ -145,7 +145,7 @@ impl<'a> Step<'a> {
                 .values()
                 .flat_map(|member| &member.holdings)
                 .all(|(key, owned)| owned.revoking == group.revocations.contains_key(key)),
-            "a partition is revoking exactly while it has a revocation"
+            "a partition must be marked as revoking if and only if it is listed in `revocations`"
         );
         self.ownership_changed || !self.notified.is_empty()
     }

@@ -140,8 +140,9 @@ impl Broker {
         broker
     }
 
-    /// Whether the broker has joined but never registered. It may have crashed before it stored its
-    /// identity. If the cluster assigned its id, no broker will then ever use that id.
+    /// Whether the broker was admitted to the cluster but has never registered its addresses. It
+    /// may have crashed before it stored its identity. In that case, an id that the cluster
+    /// assigned to it stays unused forever.
     pub(super) fn is_joining(&self) -> bool {
         self.incarnation_token != 0 && self.addresses.is_empty()
     }

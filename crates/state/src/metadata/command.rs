@@ -238,8 +238,8 @@ pub struct MembersReport {
     pub voters: Vec<NodeId>,
     /// The version of the partition's replica assignment
     /// ([`Partition::revision`](super::Partition::revision)) that the leader was working towards.
-    /// The leader read it first, then confirmed its leadership with a quorum, and then read the
-    /// voters.
+    /// The leader reads this version first, then confirms its leadership with a quorum, and only
+    /// then reads the voters, so that a deposed leader cannot cause a replica to be deleted.
     pub revision: u32,
 }
 
@@ -264,7 +264,8 @@ impl Command {
 fn write_command(writer: &mut Writer, command: &Command) {
     match command {
         Command::FormCluster { cluster, level, brokers } => {
-            // At the first level, use the old encoding so that older brokers can read it.
+            // At the lowest feature level, use the encoding without a level field, so that older
+            // brokers can read the command.
             let has_level = *level != FeatureLevel::FIRST;
             writer.u8(if has_level { 17 } else { 1 });
             writer.u128(cluster.0);

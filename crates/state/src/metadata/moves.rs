@@ -75,8 +75,9 @@ impl Machine {
             let target: BTreeSet<NodeId> = self.target_nodes(known).into_iter().collect();
             let Some(partition) = self.live_partition_mut(*group) else { continue };
             let is_newer = partition.voters_at.is_none_or(|known| known < *at);
-            // A repeated report still matters if the partition has since been reassigned to exactly
-            // these voters.
+            // A leader may report the same membership again. That matters if the partition has
+            // since been reassigned to exactly these voters, because the removed replicas may now
+            // be deleted.
             let is_same = partition.voters_at == Some(*at);
             let matches_target = partition.revision == *revision
                 && voters.iter().copied().collect::<BTreeSet<_>>() == target;
@@ -187,8 +188,9 @@ impl Machine {
 }
 
 impl Partition {
-    /// Marks the nodes in `holders` that are not in `target` as leaving, and unmarks those in
-    /// `target`.
+    /// Updates the list of nodes that the partition is moving off (`leaving`). Adds the nodes that
+    /// hold a replica (`holders`) but are not in the new assignment (`target`), and removes the
+    /// nodes that are in it.
     fn leave(&mut self, holders: BTreeSet<NodeId>, target: &[NodeId]) {
         assert!(
             !target.iter().any(|node| self.has_released(*node)),

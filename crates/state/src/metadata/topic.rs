@@ -67,8 +67,8 @@ impl Topic {
 pub enum PartitionState {
     /// No leader has reported yet. An initial voter without data may bootstrap the Raft group.
     Creating,
-    /// The partition has had a leader. A replica without data has lost it, and must not bootstrap
-    /// the Raft group again.
+    /// The partition has had a leader. A broker that has no data for it must not bootstrap the Raft
+    /// group again, because that could discard committed records.
     Active,
 }
 
@@ -110,8 +110,9 @@ pub struct Partition {
     /// The position of the reported membership in the partition's log. `None` for the initial
     /// voters.
     pub voters_at: Option<LogPosition>,
-    /// Counts the changes to `replicas`. Removed nodes may delete their data only after the leader
-    /// has reported its voters for the current count.
+    /// The version of the replica assignment, incremented whenever `replicas` changes. Removed
+    /// nodes may delete their data only after the leader has reported its voters for the current
+    /// version.
     pub revision: u32,
     /// The nodes whose replicas are to be removed, in ascending order.
     pub leaving: Vec<Leaving>,

@@ -91,7 +91,8 @@ impl Compaction {
         let (clean_bytes, dirty_bytes) = (bytes(clean), bytes(dirty));
         let enough = dirty_bytes * 1000
             >= (clean_bytes + dirty_bytes) * u128::from(policy.dirty_permille_min);
-        // This is a lower bound on the append times in the first dirty segment.
+        // Estimate the age of the oldest uncompacted record: it was appended no earlier than the
+        // last record of the compacted segments.
         let oldest = clean.last().map_or(Timestamp(0), |segment| segment.append_time);
         let late = policy.lag_max.is_some_and(|lag| oldest <= before(now, lag));
         (enough || late).then_some(to)
@@ -104,8 +105,9 @@ impl Compaction {
         (mature.since <= before(now, policy.delete_retention)).then_some(mature.offset)
     }
 
-    /// The offset that all replicas must have compacted to before the next tombstones start their
-    /// retention. `None` if earlier tombstones are still waiting, or if no compacted range is left.
+    /// The offset that the leader next waits for all replicas to compact up to. Once they have,
+    /// `delete.retention.ms` starts to count for the tombstones below it. `None` if it is still
+    /// counting for an earlier range, or if there is no new range to wait for.
     #[must_use]
     pub fn to_mature(&self) -> Option<Offset> {
         (self.mature.is_none() && self.to > self.tombstones_to).then_some(self.to)

@@ -6,8 +6,8 @@ use tidelog_types::{ErrorCode, LogPosition, Offset, Term, Timestamp};
 
 use super::Outcome;
 
-/// Identifies an accepted batch until its result is known. Tickets increase in the order of
-/// acceptance.
+/// A number that identifies an accepted batch until its result is known. Batches that are accepted
+/// later get higher numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
@@ -32,7 +32,7 @@ pub enum Decision {
         /// The ticket of the original batch.
         ticket: Ticket,
     },
-    /// The sequencer is not running. Offer the batch again after
+    /// The sequencer is not accepting batches now. The caller should offer the batch again after
     /// [`Sequencer::restart`](super::Sequencer::restart), or respond with `NOT_LEADER_OR_FOLLOWER`
     /// if the state is [`State::Ended`].
     Hold,
@@ -133,10 +133,10 @@ impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OtherTerm { term, applied: Some(applied) } => {
-                write!(f, "cannot start the sequencer in term {term}: last applied is {applied}")
+                write!(f, "the leader cannot accept batches in term {term}: the last applied entry is {applied}")
             }
             Self::OtherTerm { term, applied: None } => {
-                write!(f, "cannot start the sequencer in term {term}: no entry is applied yet")
+                write!(f, "the leader cannot accept batches in term {term}: no entry is applied yet")
             }
             Self::OtherOrdinal { expected, applied } => {
                 write!(
@@ -144,7 +144,7 @@ impl fmt::Display for StartError {
                     "the leader expected {expected} applied record entries in its term, but found {applied}"
                 )
             }
-            Self::NotDrained => f.write_str("only a drained sequencer can restart"),
+            Self::NotDrained => f.write_str("the leader can resume accepting batches only while it is paused with no entry in flight"),
         }
     }
 }

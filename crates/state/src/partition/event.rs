@@ -23,14 +23,16 @@ pub enum Event<'a> {
         /// Whether the entry is skipped because its `ordinal` was out of order when it was
         /// appended. A skipped entry takes no offsets and has no effect.
         void: bool,
-        /// The entry's effective append time.
+        /// When the leader appended the entry. The log raises it to the previous entry's time if
+        /// the leader's clock was behind that.
         append_time: Timestamp,
         /// The headers of the entry's batches, in order.
         batches: &'a [batch::Info],
     },
     /// A retention or compaction command.
     Command {
-        /// The entry's effective append time.
+        /// When the leader appended the entry. The log raises it to the previous entry's time if
+        /// the leader's clock was behind that.
         append_time: Timestamp,
         /// The decoded command.
         command: Command,
@@ -46,7 +48,7 @@ pub enum Outcome {
     Appended {
         /// The offset of each batch's first record.
         base_offsets: SmallVec<[Offset; 1]>,
-        /// The effective append time.
+        /// When the batches were appended. It is never earlier than the time of a previous entry.
         append_time: Timestamp,
     },
     /// The entry was skipped because an entry that the leader proposed before it is missing from

@@ -298,8 +298,8 @@ impl Sequencer {
         let Some(excess) = (self.producers.len() + arriving).checked_sub(max + 1) else {
             return true;
         };
-        // Producers with batches in flight are about to become the newest, so they won't be
-        // evicted.
+        // Producers with batches in flight are about to have the most recent writes, so leave them
+        // out of the candidates for eviction.
         let arrives = |id| id == producer || self.overlay.contains(id);
         let mut idle = self.producers.by_age().filter(|(_, id)| !arrives(*id));
         idle.nth(excess).is_some_and(|(last, _)| now.0 - last.0 >= PRODUCER_KEPT_MS_MIN)
@@ -378,8 +378,8 @@ impl Sequencer {
         append_time: Timestamp,
     ) {
         assert_eq!(batches.len(), base_offsets.len(), "entry {ordinal} has one offset per batch");
-        // Once the sequencer has ended, an earlier entry may have been applied without its
-        // knowledge, so skip the check.
+        // Entries must take effect in order. Don't assert that after the sequencer has ended,
+        // because it may then have missed the result of an earlier entry.
         if self.state != State::Ended {
             assert_eq!(ordinal, self.ordinals_applied, "entries take effect in ordinal order");
         }

@@ -49,7 +49,8 @@ impl TimeGuard {
         let is_empty = self.reference == NONE;
         let ahead_ms = now.0.saturating_sub(self.reference.0);
         if is_empty || ahead_ms <= CLOCK_STEP_MS_MAX {
-            // Follow the clock backwards too, or a corrected clock could jump again undetected.
+            // Accept an earlier time too. If the reference stayed ahead after a clock was
+            // corrected, the next forward jump would go undetected.
             self.reference = if is_empty { NONE } else { now };
             return Ok(());
         }

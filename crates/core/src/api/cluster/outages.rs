@@ -57,7 +57,7 @@ async fn ask_controller(cluster: &Cluster) -> Option<ClusterHealthResponse> {
     let leader = cluster.controller().filter(|leader| *leader != cluster.me)?;
     let health = cluster.forward(leader.broker, &ClusterHealthRequest {}, RESPONSE_TIMEOUT).await;
     if let Err(err) = &health {
-        debug!(node = %leader, %err, "cannot get the rebuild status from the controller");
+        debug!(node = %leader, %err, "cannot ask the controller when dead brokers' replicas will be rebuilt");
     }
     health.ok()
 }

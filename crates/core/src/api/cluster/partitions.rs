@@ -145,7 +145,13 @@ impl Session {
         })?;
         let damaged = report.mended.len() + report.stepped_out.len() + report.left.len();
         let (topic, partition) = (requested.topic, requested.partition);
-        info!(topic, partition, bytes = report.bytes, damaged, "scrubbed a replica on request");
+        info!(
+            topic,
+            partition,
+            bytes = report.bytes,
+            damaged,
+            "scrubbed a replica (verified its checksums) on request"
+        );
         Ok(ScrubPartitionResponse {
             bytes: report.bytes,
             mended: report.mended,

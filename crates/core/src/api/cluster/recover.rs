@@ -261,8 +261,8 @@ async fn recover_group(
     result
 }
 
-/// Records the new voters in the metadata. With the old voters, brokers would treat outdated
-/// replicas as complete.
+/// Records in the metadata that this broker is now the Raft group's only voter. If the metadata
+/// kept the old voters, their brokers would treat their outdated replicas as complete.
 async fn report(cluster: &Cluster, group: RaftGroupId, at: LogPosition, deadline: Instant) {
     let machine = cluster.machine();
     let Some(partition) = machine.partition(group) else { return };

@@ -141,8 +141,9 @@ async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
     let groups = hosted.iter().map(|replica| replica.group).chain([RaftGroupId::METADATA]);
     let led = groups.filter_map(|group| {
         let status = status(cluster, group)?;
-        // Include Raft groups in which the broker is assigned a replica but does not vote yet.
-        // Otherwise the caller would report them as leaderless.
+        // Also include Raft groups in which the broker to be stopped is assigned a replica but does
+        // not vote yet. The broker that collects the results would otherwise report them as
+        // leaderless.
         let is_named =
             || machine.partition(group).is_some_and(|one| one.brokers().contains(&broker));
         let votes = status.voters.iter().any(|voter| voter.broker == broker) || is_named();
@@ -157,7 +158,7 @@ async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
         found.risks.clear();
         let live = cluster.node.live();
         for (group, committed) in &open {
-            let gone = "its leader's replica was quarantined or removed during the check";
+            let gone = "its leader's replica was taken offline or removed during the check";
             let risk = match status(cluster, *group) {
                 Some(now) => risk(&now, cluster.me, broker, *committed, asked.elapsed(), &live),
                 None => Some(gone.to_owned()),

@@ -144,10 +144,12 @@ impl Call for SeekGroupRequest {
     }
 }
 
-/// Before a seek, stores start offsets for the recently added partitions of its topics that the
-/// seek does not name. A partition counts as new if it was created after the group's last commit to
-/// the topic. The seek is such a commit, so afterwards these partitions would look old and their
-/// first records could be skipped.
+/// Before an offset reset (a seek), stores start offsets for the new partitions that the reset
+/// leaves out, in the topics that it names.
+///
+/// A partition counts as new if it was created after the group's last commit to its topic. The
+/// reset counts as a commit, so afterwards these partitions would no longer look new, and the group
+/// could skip their first records.
 async fn start_other_new_partitions(
     session: &Session,
     led: &LocalCoordinator,
@@ -224,7 +226,7 @@ impl<'a> Target<'a> {
         if self.metadata.len() > OFFSET_METADATA_BYTES_MAX {
             let bytes = self.metadata.len();
             let message = format!(
-                "metadata has {bytes} bytes, at most {OFFSET_METADATA_BYTES_MAX} are allowed"
+                "offset metadata has {bytes} bytes, at most {OFFSET_METADATA_BYTES_MAX} are allowed"
             );
             return Err(Error::new(ErrorCode::InvalidCommitOffsetSize, message));
         }
@@ -268,8 +270,9 @@ async fn check_all<'a>(
     checked
 }
 
-/// Fails every offset with a retriable error if any offset could not be checked yet. A seek id is
-/// applied only once, so a retry could not add the partitions that the first attempt left out.
+/// Fails every offset of a reset with a retriable error if any offset could not be checked yet. The
+/// coordinator applies each `seek_id` (the reset's idempotency token) only once, so a retry could
+/// not add the partitions that the first attempt left out.
 fn fail_all_if_retriable(checked: &mut [Checked]) {
     let retriable = checked.iter().find_map(|it| it.as_ref().err().filter(|error| error.retriable));
     if let Some(retriable) = retriable.cloned() {

@@ -49,7 +49,8 @@ impl Call for HeartbeatRequest {
     }
 
     fn without_coordinators(&self) -> Option<Result<HeartbeatResponse, Error>> {
-        // Only a join creates a group, so other heartbeats do not create the coordinators.
+        // The group coordinators are created on first use. Only a heartbeat that joins a group (it
+        // has a subscription) triggers that. Any other heartbeat is from an unknown member.
         self.subscription.is_none().then(|| {
             // The error quotes the member id, so reject control characters first.
             let member = member_id(&self.member_id)?;
@@ -89,7 +90,8 @@ impl Call for HeartbeatRequest {
     }
 }
 
-/// Responds when the member's assignment revision differs from `revision`, or after `wait`.
+/// Holds a heartbeat until the member's assignment changes, or for at most `wait`. `revision` is
+/// the version of the assignment that the member already has.
 async fn await_assignment(
     session: &Session,
     led: &LocalCoordinator,
@@ -104,8 +106,8 @@ async fn await_assignment(
     let mut until = None;
     loop {
         changes.borrow_and_update();
-        // Drop the group before waiting: applying a command copies the group if a reader still
-        // holds it.
+        // Release our reference to the group's state before waiting. While it is held, the
+        // coordinator must copy that state to apply a command.
         let deadline = {
             let known = led.coordinator.group(group.as_str());
             let found =
@@ -258,7 +260,8 @@ fn covers(group: &Group, subscription: &Subscription) -> bool {
         && pattern.is_none_or(|pattern| group.patterns().contains(pattern))
 }
 
-/// Stores the start offsets of the new partitions that a join with these topics would assign.
+/// Before a member joins, stores start offsets for any newly created partitions of its topics, so
+/// that the group reads those partitions from their beginning.
 async fn start_new_partitions(
     session: &Session,
     led: &LocalCoordinator,
@@ -376,8 +379,9 @@ impl Call for LeaveGroupRequest {
         group: &GroupName,
     ) -> Result<LeaveGroupResponse, Error> {
         let member = member_id(&self.member_id)?;
-        // The group forgets a topic's partition count when its last subscriber leaves, so first
-        // store the start offsets of any partitions that were added to its topics.
+        // Before the member leaves, store start offsets for partitions that were added to the
+        // group's topics. Once a topic's last subscriber is gone, the group forgets the partition
+        // count and can no longer tell from it which partitions are new.
         let started = new_partitions::start_added(led, group, &led.cluster.machine()).await;
         started.map_err(|err| command_error(led, group, err))?;
         let known = led.coordinator.group(group.as_str());

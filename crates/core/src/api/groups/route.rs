@@ -31,8 +31,9 @@ pub(crate) trait Call: Rpc + 'static {
     /// The operation that the caller must be authorized to perform on the group.
     const OPERATION: Operation;
 
-    /// The response if the cluster has no coordinators yet. By default, the group is not found.
-    /// Returning `None` creates the coordinators instead.
+    /// The response to give if the cluster has not created its group coordinators yet. The default
+    /// is a "group not found" error. `None` tells the broker to create the coordinators and then
+    /// handle the call.
     fn without_coordinators(&self) -> Option<Result<Self::Response, Error>> {
         Some(group_name(self.group_id()).and_then(|group| Err(group_not_found(&group))))
     }

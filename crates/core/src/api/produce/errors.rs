@@ -94,7 +94,10 @@ pub(in crate::api) fn propose_error(
             .with_retry_after(limits::RETRY_AFTER),
         ProposeError::Unknown => Error::new(
             ErrorCode::RequestTimedOut,
-            format!("leadership of {} moved before the outcome was known", name()),
+            format!(
+                "leadership of {} moved, so the batch may or may not have been written",
+                name()
+            ),
         ),
         other => {
             Error::new(ErrorCode::UnknownServerError, other.to_string()).with_maybe_written(true)

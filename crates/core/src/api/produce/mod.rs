@@ -161,7 +161,7 @@ struct QueuedBatch {
 
 /// Why a batch was not admitted.
 enum Rejected {
-    /// The producer gets this error as it is, without a metadata refresh.
+    /// The batch is rejected with this error. Refreshing the metadata would not change that.
     Because(Error),
     /// This broker does not know the topic, but another broker may have just created it.
     Unknown(Arc<Cluster>, Error),
@@ -188,7 +188,7 @@ impl Rejected {
         match caught_up {
             Ok(()) if changed => {
                 let message = format!(
-                    "broker {} has just learned of new topics, send the batch again",
+                    "broker {} had outdated topic metadata and has refreshed it: send the batch again",
                     session.core.config.broker().0
                 );
                 Error::new(ErrorCode::LeaderNotAvailable, message)
@@ -284,9 +284,9 @@ impl QueuedBatch {
             | ProposeError::Sequence { code: ErrorCode::OutOfOrderSequence, .. },
         ) = outcome
         {
-            // A deposed leader may lack acknowledged batches and report a false sequence error, so
-            // confirm leadership first. Boxing keeps this rare future from enlarging that of every
-            // batch.
+            // Confirm leadership before reporting a sequence error: a deposed leader may lack
+            // acknowledged batches, so its error could be false. The future is boxed because this
+            // case is rare, and it would otherwise enlarge the future of every batch.
             let confirmed = Box::pin(confirm(session, &cluster, &replica, term));
             timeout_at(deadline, confirmed).await.map_err(timed_out)??;
         }

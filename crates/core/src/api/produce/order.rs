@@ -24,7 +24,7 @@ pub(super) struct Validations {
     /// One validation task per batch. They are never aborted, because a later batch could then be
     /// queued ahead of an earlier one.
     tasks: FuturesUnordered<JoinHandle<()>>,
-    /// Closes when the newest task has queued or rejected its batch.
+    /// A channel that closes when the most recent validation task has queued or rejected its batch.
     newest_done: Option<oneshot::Receiver<()>>,
 }
 
@@ -61,7 +61,8 @@ impl Validations {
         let session = session.clone();
         self.tasks.push(tokio::spawn(async move {
             let validated = reserved.validate(&session).await;
-            // Wait even if the batch is invalid: the next task waits only for this one.
+            // Wait for the previous task even if this batch is invalid. The next task waits only
+            // for this one, and could otherwise overtake the previous batch.
             if let Some(previous_done) = previous_done {
                 // The previous task signals that it is done by dropping its sender, so an error is
                 // expected.

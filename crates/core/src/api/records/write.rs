@@ -85,8 +85,9 @@ fn sequence(request: &ProduceRecordsRequest) -> Result<Option<Sequence>, Error> 
         ));
     }
     let producer = sequence.producer.and_then(|producer| producer.parts());
-    let (id, epoch) = producer
-        .ok_or_else(|| invalid("sequence.producer must be an identity from InitProducer"))?;
+    let (id, epoch) = producer.ok_or_else(|| {
+        invalid("sequence.producer must be a producer id and epoch from InitProducer")
+    })?;
     match sequence.base_sequence {
         base @ 0.. => Ok(Some((id, epoch, base))),
         base => Err(invalid(format!("sequence.base_sequence is {base}, it must not be negative"))),
@@ -175,11 +176,15 @@ async fn forward(
             Written::Error(error) => Err(error),
         })
     };
-    written.unwrap_or_else(|| Err(outcome_unknown("its response has no result".to_owned())))
+    written.unwrap_or_else(|| {
+        Err(outcome_unknown(
+            "the leader's response contains neither an offset nor an error".to_owned(),
+        ))
+    })
 }
 
 fn outcome_unknown(reason: String) -> Error {
-    let message = format!("cannot write through the partition's leader: {reason}");
+    let message = format!("forwarding the write to the partition's leader failed: {reason}");
     Error::new(ErrorCode::RequestTimedOut, message)
 }
 

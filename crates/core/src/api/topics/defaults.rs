@@ -1,6 +1,7 @@
-//! The replication factor of a topic, and the cluster-wide topic defaults.
+//! Changes a topic's replication factor, and reads or changes the cluster-wide topic defaults.
 //!
-//! Both use metadata commands that every broker version applies, so neither needs a feature level.
+//! These calls use metadata commands that every broker version understands, so they work at any
+//! feature level.
 
 use std::sync::Arc;
 

@@ -63,7 +63,8 @@ impl Map for MemoryMap {
 
     fn page(&self, prefix: &[u8], after: &[u8], count: usize) -> io::Result<Vec<Pair>> {
         let from = Bound::Excluded(after.max(prefix).to_vec());
-        // No key equals a bare prefix, so the exclusive bound skips nothing.
+        // The first page starts just after `prefix`. That skips nothing, because every key is
+        // longer than its prefix.
         let map = self.0.read_locked();
         Ok(map
             .range((from, Bound::Unbounded))

@@ -66,7 +66,7 @@ impl View {
         let at = dir.clone();
         let map = env.blocking(move || open_or_rebuild(&*maps, &at)).await?;
         let map = map.unwrap_or_else(|err| {
-            warn!(%err, "cannot open the metadata view; keeping it in memory for now");
+            warn!(%err, "cannot open the on-disk cache of the metadata; keeping it in memory for now");
             Arc::new(MemoryMap::default())
         });
         let map = Arc::new(RwLock::new(map));
@@ -129,7 +129,7 @@ impl View {
         match self.env.blocking(move || from_map(&*map)).await.and_then(|found| found) {
             Ok(found) => Ok(found),
             Err(err) => {
-                warn!(%err, "cannot read the metadata view; rebuilding it");
+                warn!(%err, "cannot read the on-disk cache of the metadata; rebuilding it");
                 self.damaged.notify_one();
                 let machine = Arc::clone(&self.machine.borrow());
                 self.env.blocking(move || read(&in_memory(&machine)?)).await?
@@ -157,7 +157,7 @@ fn open_or_rebuild(maps: &dyn OpenMap, dir: &std::path::Path) -> io::Result<Arc<
     match maps.open(dir) {
         Ok(map) => Ok(map),
         Err(err) => {
-            warn!(%err, "cannot open the metadata view; moving it aside and rebuilding it");
+            warn!(%err, "cannot open the on-disk cache of the metadata; moving it aside and rebuilding it");
             maps.set_aside(dir)?;
             maps.open(dir)
         }
@@ -208,7 +208,7 @@ impl Writer {
             if let Err(err) = written {
                 self.written = Arc::default();
                 if !failed_before {
-                    warn!(%err, "cannot write the metadata view; keeping it in memory for now");
+                    warn!(%err, "cannot write the on-disk cache of the metadata; keeping it in memory for now");
                     continue;
                 }
             }
@@ -240,7 +240,8 @@ impl Writer {
             to.apply(changes)
         };
         self.view.env.blocking(write).await??;
-        // The previous map is either this one or in memory, so dropping it does not block.
+        // Dropping the replaced map here cannot block on the disk: it is either the same map as the
+        // new one, or an in-memory map.
         drop(self.publish(map, &next));
         self.written = next;
         Ok(())
@@ -258,7 +259,7 @@ impl Writer {
             return Ok(self.current_map());
         }
         if !matches!(held, Ok(None)) {
-            info!(?held, applied = ?machine.applied(), "the metadata view is out of date or corrupt; rebuilding it");
+            info!(?held, applied = ?machine.applied(), "the on-disk cache of the metadata is out of date or corrupt; rebuilding it");
         }
         // Serve reads from memory meanwhile: the disk may stay full for a long time, and the map on
         // disk must be closed before it is moved.
@@ -282,7 +283,8 @@ impl Writer {
     /// Makes `map`, which reflects `machine`, visible to readers. Returns the previous map.
     fn publish(&self, map: Arc<dyn Map>, machine: &Machine) -> Arc<dyn Map> {
         let old = std::mem::replace(&mut *self.view.map.write_locked(), map);
-        // Wake the callers of `reach` only now that readers see the new map.
+        // Wake the tasks that wait for this metadata change (in `reach`) only after the new map is
+        // visible to them.
         self.sender.send_replace(machine.applied());
         old
     }

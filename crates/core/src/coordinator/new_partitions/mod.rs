@@ -42,8 +42,8 @@ pub(crate) use rules::{Candidate, added_to_committed_topics, matched_since_last_
 /// How long storing one chunk of start offsets may take.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Stores the start offsets of partitions that `machine` has and the group's members have not been
-/// told about yet.
+/// Stores start offsets for the partitions that were added to the group's topics: those that exist
+/// in the cluster metadata (`machine`), but that the group's state does not list yet.
 pub(crate) async fn start_added(
     led: &LocalCoordinator,
     name: &GroupName,
@@ -111,12 +111,14 @@ pub(super) async fn store(
             continue;
         }
         let command = rules::command(name, &group, chunk.clone());
-        // Applying a command copies the group if a reader still holds it.
+        // Release our reference to the group's state. While it is held, the coordinator must copy
+        // that state to apply the command.
         drop(group);
         let stored = timeout(STORE_TIMEOUT, led.coordinator.propose(&command)).await;
         let outcome = stored.unwrap_or(Err(CommandError::Unknown))?;
         if matches!(outcome, Outcome::Committed(results) if results.iter().any(Result::is_err)) {
-            // A member joined first, so the commit was rejected. The caller's retry uses a seek.
+            // A member joined in the meantime, and only members may commit in an active group. When
+            // the caller retries, the offsets are stored with an offset reset (a seek) instead.
             return Err(CommandError::Unknown);
         }
         for starts in chunk.chunk_by(|a, b| a.topic == b.topic) {

@@ -13,8 +13,8 @@ use super::first_records::FirstRecord;
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     start: OffsetChange,
-    /// A record that was appended by this time proves that the partition is not new. `None` if the
-    /// partition is already known to be new.
+    /// A time by which the group was already consuming. If the partition's first record is no later
+    /// than this, the partition is not new. `None` if the partition is already known to be new.
     group_began_by: Option<Timestamp>,
 }
 
@@ -36,8 +36,9 @@ impl Candidate {
         let offset = match first {
             FirstRecord::At(_, appended) if Some(appended) <= self.group_began_by => return None,
             FirstRecord::At(offset, _) | FirstRecord::Empty(offset) => offset,
-            // One offline partition must not keep the group from joining. Reading too much, or an
-            // out-of-range error, is better than skipping records silently.
+            // The partition's leader did not respond, but that must not keep members from joining.
+            // Start at offset 0: reading too much, or an out-of-range error, is better than
+            // skipping records silently.
             FirstRecord::Unknown => Offset::ZERO,
         };
         Some(OffsetChange { offset, ..self.start })
@@ -93,8 +94,9 @@ pub(crate) fn matched_since_last_commit(
         .collect()
 }
 
-/// The `starts` whose partitions are neither committed nor assigned, up to the group's offset
-/// limit.
+/// Filters the start offsets in `starts` to those whose partitions still have no committed offset
+/// and are not assigned yet. Returns no more than fit within the group's limit on committed
+/// offsets.
 pub(super) fn still_needed(
     group: &Group,
     starts: impl Iterator<Item = OffsetChange>,

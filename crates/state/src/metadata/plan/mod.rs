@@ -77,9 +77,9 @@ pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, inputs: PlanInputs
 
 /// Plans adding replicas until each partition of `topic` has `replicas` of them.
 ///
-/// Skips a partition that cannot reach the full count, because two replicas are less available than
-/// one: both are needed for a quorum. Also skips a partition that has a replica outside
-/// `inputs.takers`.
+/// Skips a partition that cannot reach the full count: going from one replica to only two would
+/// lower its availability, because a quorum then needs both. Also skips a partition that has a
+/// replica on a broker that cannot receive replicas (one outside `inputs.takers`).
 #[must_use]
 pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, inputs: PlanInputs<'_>) -> Plan {
     let mut planner = Planner::new(machine, inputs);
@@ -177,7 +177,8 @@ impl<'a> Planner<'a> {
         Plan { moves: moves.collect(), loads: both.collect() }
     }
 
-    /// Whether `more` further partitions can move without exceeding `moves_max`.
+    /// Whether the plan can move `more` additional partitions without exceeding its limit,
+    /// `moves_max`.
     fn can_move(&self, more: usize) -> bool {
         self.moved + more <= self.moves_max
     }
@@ -202,7 +203,8 @@ impl<'a> Planner<'a> {
         !placement.replicas.contains(&broker) && !placement.deleting.contains(&broker)
     }
 
-    /// Picks the best broker for a new replica, which replaces `old` if that is given.
+    /// Picks the best broker for a new replica of the partition at index `at`. `old` is the broker
+    /// whose replica it replaces, if any.
     fn best_for(&self, at: usize, old: Option<BrokerId>) -> Option<BrokerId> {
         let free = self.loads.iter().filter(|(id, _)| self.can_host(at, **id));
         let key = |(id, load): &(&BrokerId, &Load)| {

@@ -49,8 +49,8 @@ impl Planner<'_> {
         all
     }
 
-    /// The (more loaded, less loaded) pairs of brokers whose `key` differs by at least `apart`,
-    /// largest difference first.
+    /// The pairs of brokers whose loads, as measured by `key`, differ by at least `apart`. Each
+    /// pair has the more loaded broker first, and the pairs are sorted by descending difference.
     fn pairs(&self, key: impl Fn(&Load) -> u64, apart: u64) -> Vec<(BrokerId, BrokerId)> {
         let all = self.by_load(key);
         let mut pairs = Vec::new();
@@ -73,7 +73,8 @@ impl Planner<'_> {
     }
 
     fn even_counts(&mut self) {
-        // This terminates because each pass moves a replica to a broker with at least two fewer.
+        // This loop ends because each pass moves a replica to a broker that has at least two fewer
+        // replicas than the source.
         while self.can_move(1) {
             let pairs = self.pairs(|load| load.replicas, 2);
             let step = pairs.into_iter().find_map(|(high, low)| {
@@ -92,7 +93,8 @@ impl Planner<'_> {
         let all: u64 = self.loads.values().map(|load| load.bytes).sum();
         let average = all / self.loads.len().max(1) as u64;
         let apart = (average / 100 * BYTES_APART_PERCENT).max(1);
-        // Each pass narrows the gap between two brokers. The partition count bounds the work.
+        // Each swap narrows the size difference between two brokers. To bound the work, make at
+        // most as many swaps as there are partitions.
         for _ in 0..self.placements.len() {
             if !self.can_move(2) {
                 return;
@@ -130,9 +132,9 @@ impl Planner<'_> {
         best.min().map(|(_, large, small)| (large, small))
     }
 
-    /// Evens out the preferred leaders by reordering replica lists, which copies no data. Stops
-    /// when no broker can pass a leadership, directly or through other brokers, to one with at
-    /// least two fewer.
+    /// Evens out how many partitions each broker is the preferred leader of. It only reorders
+    /// replica lists, which copies no data. It stops when no broker can pass a leadership, directly
+    /// or through other brokers, to a broker that has at least two fewer leaderships.
     fn even_leaders(&mut self) {
         loop {
             let by_leaders = self.by_load(|load| load.leaders);

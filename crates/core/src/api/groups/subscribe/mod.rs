@@ -85,6 +85,6 @@ fn check(session: &Session, open: &SubscribeOpen) -> Result<Spec, Error> {
             Ok(Spec::Bound(bound))
         }
         Some(Spec::TimeMs(time)) => Ok(Spec::TimeMs(time)),
-        _ => Err(invalid("start is missing: set a bound (earliest or latest) or a time")),
+        _ => Err(invalid("the start position is missing: set earliest, latest or a time")),
     }
 }

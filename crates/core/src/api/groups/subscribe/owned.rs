@@ -20,7 +20,8 @@ pub(super) struct OwnedPartition {
     requested: bool,
     /// `None` while the start offset is being looked up.
     progress: Option<Progress>,
-    /// The end offset and memory reservation of each chunk that is not completely sent.
+    /// For each buffered chunk of records that has not been sent completely: its end offset, and
+    /// the memory reserved for it.
     reservations: VecDeque<(i64, ChunkMemory)>,
 }
 
@@ -165,8 +166,8 @@ impl Progress {
             pending_end: start,
             sent_end: start,
             outstanding: BTreeSet::new(),
-            // If the start offset is not committed yet, use `start - 1`, so that `due` reports it
-            // as the next offset to commit.
+            // If the start offset is not committed yet, pretend that `start - 1` is. `due` then
+            // reports the start offset as the next offset to commit.
             committed: if committed { start } else { start - 1 },
         }
     }

@@ -43,7 +43,7 @@ pub(super) struct Chunk {
     pub(super) read: Result<Read, Error>,
 }
 
-/// The content of a chunk.
+/// What a partition's reading task delivers: the offset to start at, or records.
 #[derive(Debug)]
 pub(super) enum Read {
     /// The start offset of a partition that has no committed offset.
@@ -52,7 +52,8 @@ pub(super) enum Read {
     Records(FetchRecordsResponse, ChunkMemory),
 }
 
-/// The resources that a chunk holds: memory, and one of its subscription's chunk permits.
+/// The resources that a buffered chunk of records holds: its memory, and one of the permits that
+/// limit how many chunks a subscription buffers.
 #[derive(Debug)]
 pub(super) struct ChunkMemory {
     memory: Reservation,
@@ -78,7 +79,8 @@ pub(super) struct Puller {
     /// same partition. The assignment epoch would not do: a partition can be revoked and assigned
     /// again in the same epoch, and then restart at another offset.
     pub(super) number: u64,
-    /// Holds one permit for each requested chunk.
+    /// The subscription adds one permit to this semaphore for each chunk of records that it wants
+    /// the task to read.
     wanted: Arc<Semaphore>,
     task: JoinHandle<()>,
 }
@@ -98,7 +100,7 @@ impl Puller {
         self.wanted.add_permits(1);
     }
 
-    /// A puller that never reads.
+    /// A handle whose task never reads any records, for tests.
     #[cfg(test)]
     pub(super) fn idle() -> Self {
         let wanted = Arc::new(Semaphore::new(0));

@@ -65,7 +65,8 @@ pub(super) struct Subscriber {
     start: Spec,
     held: BTreeMap<PartitionKey, OwnedPartition>,
     leaving: BTreeMap<PartitionKey, Revoking>,
-    /// The partition that sent last. Partitions send round-robin, so that none is starved.
+    /// The partition whose records were sent last. The partitions take turns, so that none is
+    /// starved.
     turn: Option<PartitionKey>,
     credit: u32,
     outstanding: usize,
@@ -157,7 +158,8 @@ impl Subscriber {
         requests: Requests,
         joined: oneshot::Sender<Result<(), Error>>,
     ) -> Result<(), Error> {
-        // If `joined` has no receiver, the response channel is closed too, and `serve` returns.
+        // If the caller has gone away, sending to `joined` fails. That is safe to ignore: the
+        // response channel is then closed too, so `serve` returns at once.
         let ended = match (&mut self.heartbeat).await {
             Ok(first) => {
                 self.apply_assignment(&first);
@@ -257,7 +259,8 @@ impl Subscriber {
             () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
                 Event::Overdue
             }
-            // Drop the permit: `send` reserves again when it has chosen what to send.
+            // Only wait until the response channel has room. `send` reserves a slot again once it
+            // has chosen what to send.
             _ = responses.reserve(), if full => Event::Writable,
             Some(chunk) = chunks.recv(), if !full => Event::Chunk(chunk),
         }
@@ -281,8 +284,9 @@ impl Subscriber {
                 Some(assigned) if was.held.is(assigned) => {
                     self.held.insert(name, was.held);
                 }
-                // The partition has a new assignment epoch, so progress in the old one cannot be
-                // committed.
+                // The partition was assigned to this member anew, in a later group epoch. The
+                // progress made under the earlier assignment can no longer be committed, so drop
+                // it.
                 Some(_) => {}
                 // The committed offset was reset (a seek) before the partition was revoked.
                 // Committing our older progress would undo the reset, so drop it.
@@ -405,7 +409,8 @@ impl Subscriber {
         }
     }
 
-    /// The next partition with buffered records, and how many records it may send.
+    /// The next partition that has buffered records, and how many of them may be sent to the
+    /// client.
     fn next_to_send(&self) -> Option<(PartitionKey, usize)> {
         let most = self.may_send();
         if most == 0 {
@@ -480,7 +485,7 @@ impl Subscriber {
                     }
                 }
             }
-            // The next commit includes these offsets again.
+            // The next periodic commit retries the offsets of this failed one.
             Err(err) => {
                 debug!(%err, member = self.membership.member, "subscription failed to commit its offsets")
             }
