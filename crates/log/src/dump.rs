@@ -41,7 +41,7 @@ impl fmt::Display for SegmentHead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "segment of {}, {} bytes, first index {}, base offset {}, generation {:016x}, chain {:08x}",
+            "segment of {}, {} bytes, first index {}, base offset {}, CRC seed {:016x}, running checksum {:08x}",
             self.group,
             self.bytes,
             self.frontier.next_index(),
@@ -82,16 +82,20 @@ impl fmt::Display for DumpedEntry {
         };
         write!(
             f,
-            "@{} index {} term {} {kind} time {append_time} chain {:08x} synced below {}",
+            "at byte {}: index {}, term {}, {kind} entry, append time {append_time}, running checksum {:08x}, log synced below index {}",
             self.position, position.index, position.term, self.header.chain, self.synced_end,
         )?;
         if self.header.kind == Kind::Records {
-            write!(f, " ordinal {ordinal} offsets {base_offset}..{}", self.header.next_offset())?;
+            write!(
+                f,
+                ", proposal number {ordinal} in its term, offsets {base_offset}..{}",
+                self.header.next_offset()
+            )?;
         }
         if self.header.void {
-            f.write_str(" void")?;
+            f.write_str(" (records ignored: proposed out of sequence)")?;
         }
-        write!(f, " body {} bytes", self.body_bytes)?;
+        write!(f, ", body {} bytes", self.body_bytes)?;
         if self.is_compacted {
             write!(f, " compacted from {} bytes", self.header.body_bytes)?;
         }
