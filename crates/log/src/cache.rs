@@ -39,8 +39,8 @@ struct Hot {
 /// replicas. Smaller: producers notice short disk stalls. Larger: uses more memory.
 pub const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
 
-/// The eviction queue is searched for tickets whose entries are no longer cached only once it is
-/// longer than this.
+/// The eviction queue can hold stale items (tickets), for entries that are no longer cached. They
+/// are removed only once the queue is longer than this.
 const SWEEP_TICKETS_MIN: usize = 1024;
 
 #[derive(Debug)]
@@ -101,13 +101,15 @@ impl CacheBudget {
             tickets.queue.push_back(Ticket { log, end });
             if tickets.queue.len() > tickets.sweep_at {
                 let swept = tickets.sweep();
-                // Release the lock first: `swept` may hold the last handle of a log.
+                // Release the lock before dropping `swept`. It may hold the last reference to a
+                // log, and dropping a log calls back into this cache.
                 drop(tickets);
                 drop(swept);
             }
         }
         while self.used() > self.bytes_max {
-            // Release the ticket lock before calling into the log, which takes its own lock.
+            // Release the eviction queue's lock before calling into the log, which takes its own
+            // lock.
             let ticket = self.tickets().queue.pop_front();
             let Some(ticket) = ticket else { return };
             if let Some(log) = ticket.log.upgrade() {
@@ -128,8 +130,8 @@ impl CacheBudget {
             hot.push_front(Hot { log: Weak::clone(log), segment: Arc::clone(segment) });
             if hot.len() > HOT_SEGMENTS_MAX { hot.pop_back() } else { None }
         };
-        // Call the log only after releasing the lock: it takes its own lock, and dropping its last
-        // handle calls `forget`.
+        // Call the log only after releasing our lock. The log takes its own lock, and dropping the
+        // last reference to it calls `forget`, which needs ours.
         let Some(Hot { log, segment }) = cold else { return };
         if log.upgrade().is_none_or(|log| !log.is_active(&segment)) {
             segment.release();

@@ -91,7 +91,7 @@ impl Checkpoint {
             log_tail.ok_or(MalformedCheckpoint::Damaged("index or offset is out of range"))?;
         if log_tail.next_index() != index {
             return Err(MalformedCheckpoint::Damaged(
-                "last entry does not precede the checkpoint's index",
+                "its last entry does not directly precede its segment's first index",
             ));
         }
         Ok(Self { index, frontier: log_tail, machine: bytes.slice(HEADER_BYTES..) })

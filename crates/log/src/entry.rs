@@ -10,8 +10,8 @@ use crate::error::Error;
 use crate::log_tail::LogTail;
 use crate::segment::SegmentSlice;
 
-/// The type of an entry. These numbers are stored on disk. 4 is used there for compacted records,
-/// and 5 and up are reserved for transactions and queues.
+/// The type of an entry. These numbers are stored on disk. On disk, the number 4 marks an entry
+/// whose records were compacted. Numbers from 5 up are reserved for transactions and queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Kind {
@@ -49,10 +49,11 @@ pub struct NewEntry {
     pub position: LogPosition,
     /// The type of the entry.
     pub kind: Kind,
-    /// The leader's clock. If it is earlier than the log's latest append time, that time is used.
+    /// The leader's wall-clock time when it proposed the entry. If that is earlier than the
+    /// previous entry's append time, the log stores the previous entry's time instead.
     pub append_time: Timestamp,
-    /// For records, the sequence number of this proposal within its term, from zero. Other kinds
-    /// ignore it.
+    /// The leader numbers the entries with records that it proposes in a term, from zero, so that
+    /// the log can detect a missing one. This is that number. Other kinds of entry ignore it.
     pub ordinal: u64,
     /// The body, as a list of byte strings (parts). An entry of records has one part per batch, a
     /// no-op has none, and other kinds have one opaque part.
@@ -76,7 +77,8 @@ pub struct Header {
     pub kind: Kind,
     /// When the leader appended the entry. Append times never decrease within a log.
     pub append_time: Timestamp,
-    /// The sequence number of this record proposal within its term.
+    /// For an entry with records, its sequence number among those that the leader proposed in this
+    /// term. A gap in these numbers shows that a proposal is missing.
     pub ordinal: u64,
     /// The sequence number (`ordinal`) that the next entry with records must carry in this term.
     pub ordinal_next: u64,
@@ -89,8 +91,8 @@ pub struct Header {
     /// missing (`ordinal` is out of sequence). The records then take no offsets, and the state
     /// machine must reject them.
     pub void: bool,
-    /// The chain checksum. It covers the previous entry's chain checksum, this header, and the CRCs
-    /// of the body's parts.
+    /// A running checksum over the log up to and including this entry (the chain checksum). It
+    /// covers the previous entry's value, this header, and the CRCs of the body.
     pub chain: u32,
     /// The size of the body when it was appended. Compaction may have made the stored body smaller.
     pub body_bytes: u32,
@@ -103,7 +105,7 @@ impl Header {
         self.base_offset.plus(self.offsets_taken as u64)
     }
 
-    /// The tail of a log that ends with this entry.
+    /// The state of a log that ends with this entry: its last position, next offset and checksum.
     #[must_use]
     pub const fn log_tail(&self) -> LogTail {
         LogTail {
@@ -169,7 +171,8 @@ impl Body {
         }
     }
 
-    /// The parts, if they are in memory; never blocks.
+    /// Returns the body's byte strings if they are in memory, or `None` if they are on disk. Never
+    /// blocks.
     #[must_use]
     pub fn in_memory(&self) -> Option<&SmallVec<[Bytes; 1]>> {
         match self {

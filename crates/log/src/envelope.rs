@@ -74,10 +74,11 @@ pub struct Part {
     pub crc: u32,
 }
 
-/// The parts of a body.
+/// The size and CRC of each part of an entry's body. For records, each part is one batch.
 pub(crate) type Parts = SmallVec<[Part; 1]>;
 
-/// An entry's part table: the current parts, and the original ones if compaction changed them.
+/// The table in an entry's on-disk header that lists the size and CRC of each part (usually a
+/// batch) of its body. For a compacted entry, it also lists them as they were before compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     pub(crate) parts: Parts,
@@ -97,7 +98,7 @@ impl Table {
         sum(&self.parts)
     }
 
-    /// The size of the envelope, including its part tables.
+    /// The size of the entry's on-disk header, including the tables of part sizes and CRCs.
     pub(crate) fn envelope_bytes(&self) -> usize {
         let tables = if self.original.is_some() { 2 } else { 1 };
         ENVELOPE_BYTES_MIN + self.parts.len() * tables * PART_BYTES
@@ -114,7 +115,7 @@ fn sum(parts: &[Part]) -> u32 {
     parts.iter().fold(0, |sum, part| sum.saturating_add(part.bytes))
 }
 
-/// A decoded envelope whose CRC is valid.
+/// An entry's on-disk header, decoded and verified against its CRC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Envelope {
     pub(crate) header: Header,
@@ -122,7 +123,7 @@ pub(crate) struct Envelope {
     pub(crate) table: Table,
 }
 
-/// The size of an entry, read from an envelope whose CRC has not been checked yet.
+/// The size of an entry, according to an on-disk header whose CRC has not been checked yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) envelope_bytes: usize,
@@ -130,8 +131,9 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Reads the sizes from the fixed part of an envelope. Returns `None` if it is too short or has
-    /// the wrong tag.
+    /// Reads the sizes from the fixed-size start of an entry's on-disk header. Returns `None` if
+    /// `fixed` is too short, or does not begin with the four bytes that begin every entry of this
+    /// file.
     pub(crate) fn peek(fixed: &[u8], generation: u64) -> Option<Self> {
         let fixed = fixed.get(..ENVELOPE_BYTES_MIN)?;
         let parts = usize::from(u16::from_be_bytes([fixed[10], fixed[11]]));
@@ -154,8 +156,8 @@ impl Extent {
     }
 }
 
-/// A buffer to encode an envelope into: a small stack buffer for the chain checksum, or the write
-/// buffer of a flush.
+/// A buffer that an entry's on-disk header is encoded into: either a small stack buffer, to compute
+/// a checksum, or the buffer that is written to disk.
 pub(crate) trait Sink {
     fn put(&mut self, bytes: &[u8]);
 }
@@ -206,7 +208,7 @@ fn put_part(part: &Part, out: &mut impl Sink) {
     out.put(&part.crc.to_be_bytes());
 }
 
-/// Computes an entry's chain checksum from the `previous` one.
+/// Computes the running checksum over the log up to this entry, from the `previous` entry's value.
 pub(crate) fn chain(previous: u32, header: &Header, table: &Table) -> u32 {
     let mut appended = SmallVec::<[u8; 96]>::new();
     let parts = table.appended();
@@ -345,7 +347,7 @@ impl Envelope {
     }
 }
 
-/// Reads a part table. Returns the parts and their total size.
+/// Reads the sizes and CRCs of `count` body parts. Returns them and their total size.
 fn read_parts(reader: &mut Reader<'_>, count: u16) -> (Parts, u64) {
     let mut parts = Parts::with_capacity(usize::from(count));
     let mut total = 0_u64;

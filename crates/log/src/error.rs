@@ -183,7 +183,7 @@ pub enum OpenError {
         /// The newest format version that this build can read.
         supported: u32,
     },
-    /// The log's directory or its vote record is missing, so the replica is lost.
+    /// The log's directory is missing, or `votes.log` has no record of it, so the replica is lost.
     #[error("log of {group} is missing: {reason}")]
     Missing {
         /// The Raft group of the log.
@@ -192,12 +192,14 @@ pub enum OpenError {
         reason: &'static str,
     },
     /// The log lost entries to corruption or a power loss, and has not refetched them yet.
-    #[error("log of {group} may have lost acknowledged entries and must catch up first")]
+    #[error(
+        "log of {group} may have lost acknowledged entries and must catch up with the leader before it can be opened"
+    )]
     Unfinished {
         /// The Raft group of the log.
         group: RaftGroupId,
     },
-    /// The Raft group already has a log or a vote record.
+    /// The Raft group already has a log on this broker, or a record in `votes.log`.
     #[error("log of {group} already exists")]
     Exists {
         /// The Raft group of the log.

@@ -55,7 +55,8 @@ impl InFlightFlushes {
     }
 }
 
-/// The ids of one job's queued flush and running flush. 0 means that there is none.
+/// The ids of the queued flush and the running flush of one log, or of the votes file. 0 means that
+/// there is no such flush.
 #[derive(Debug, Default)]
 pub(crate) struct Submitted {
     asked: AtomicU64,
@@ -208,8 +209,9 @@ impl Drop for ThreadFlusher {
         lock(&self.shared.0).stopped = true;
         self.shared.1.notify_all();
         for thread in self.threads.drain(..) {
-            // A job can drop the last handle on a pool thread, which must not join itself. The
-            // result is ignored because a panicking job aborts the process.
+            // A job may drop the last reference to this flusher, so this code can run on a pool
+            // thread, which must not join itself. Ignore the result of the join: a job that panics
+            // aborts the process.
             if thread.thread().id() != std::thread::current().id() {
                 let _ = thread.join();
             }

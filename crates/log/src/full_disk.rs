@@ -29,7 +29,7 @@ impl Failure {
         if is_full(&err) { Self::Full(err) } else { Self::Final(err) }
     }
 
-    /// Copies the failure, to report it to several callers.
+    /// Copies the failure, so that it can be reported to several callers.
     pub(crate) fn duplicate(&self) -> Self {
         let copy = |err: &io::Error| io::Error::new(err.kind(), err.to_string());
         match self {

@@ -1,4 +1,5 @@
-//! The log tail, and the derivation of the next entry's offsets and header from it.
+//! The state at the end of a log (its tail), from which the next entry's offsets and header are
+//! computed.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -22,7 +23,8 @@ pub struct LogTail {
     pub last: Option<LogPosition>,
     /// The offset of the next record.
     pub next_offset: Offset,
-    /// The term of the last entry, which `ordinal_next` refers to.
+    /// The term of the last entry. The sequence number in `ordinal_next` is valid only in this
+    /// term.
     pub ordinal_term: Term,
     /// The sequence number that the next entry with records must carry, if it is proposed in
     /// `ordinal_term`. Each term starts at 0.
@@ -110,7 +112,7 @@ impl LogTail {
         out
     }
 
-    /// Decodes a log tail. Returns `None` if its index or offset is out of range.
+    /// Decodes a [`LogTail`]. Returns `None` if its index or offset is out of range.
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Option<Self> {
         let has_last = reader.u8() == 1;
         reader.array::<3>();
@@ -133,7 +135,8 @@ impl LogTail {
     }
 }
 
-/// The part table, batch headers and record count of an entry's body.
+/// What parsing an entry's body yields: the size and CRC of each part, the batch headers, and the
+/// record count.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inspected {
     pub(crate) table: Table,

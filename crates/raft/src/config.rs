@@ -55,7 +55,7 @@ pub(crate) enum Proposal {
     },
 }
 
-/// Record batches that the leader's sequencer task has checked and packed into one log entry.
+/// Record batches that a partition's leader has checked and packed into one log entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Records {
     /// The leader's wall clock at the time of the proposal.
@@ -86,7 +86,8 @@ impl fmt::Display for Proposal {
 /// The result of applying an entry, which is returned to its proposer.
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
-    /// A no-op or membership entry in the metadata or a coordinator's log.
+    /// No result: the entry is a no-op or a membership change in the metadata log or a consumer
+    /// group coordinator's log.
     None,
     /// The result from a partition's state machine.
     Partition(partition::Outcome),
@@ -201,8 +202,8 @@ const PAYLOAD_ENTRIES_MAX: u64 = 256;
 /// How long a snapshot may take to send and install.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Builds the openraft settings for one Raft group. `elects` lets openraft start elections on its
-/// own.
+/// Builds the openraft settings for one Raft group. If `elects` is true, openraft starts an
+/// election by itself when its election timer expires.
 pub(crate) fn raft_settings(
     name: String,
     heartbeat: Duration,

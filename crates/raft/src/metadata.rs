@@ -37,8 +37,8 @@ impl Metadata {
         self.progress.clone()
     }
 
-    /// Whether this replica is a ready leader or has heard from its leader in the last few seconds.
-    /// It sends no messages, so it doesn't wake a quiesced Raft group.
+    /// Whether this replica is a leader that can serve clients, or has heard from its leader in the
+    /// last few seconds. The check sends no messages, so an idle Raft group stays idle.
     #[must_use]
     pub fn has_leader(&self) -> bool {
         let (quiescence, leads) =

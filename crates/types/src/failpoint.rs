@@ -85,7 +85,8 @@ pub fn sites() -> impl Iterator<Item = Site> {
 fn phases(what: &str, step: &str) -> &'static [Phase] {
     match (what, step) {
         (_, "write") => &[Phase::Before, Phase::Half, Phase::After],
-        // Losing a response after it was sent is a network fault, not a crash.
+        // A response has only a failpoint before it is sent. Losing it afterwards would be a
+        // network fault, not a crash.
         ("answer", _) => &[Phase::Before],
         _ => &[Phase::Before, Phase::After],
     }
@@ -161,7 +162,8 @@ const KILL: rustix::process::Signal = rustix::process::Signal::KILL;
 pub const DYING: &str = "killed at failpoint";
 
 fn say(line: &str) {
-    // If this write fails, the test sees an exit without the line and reports an unexpected crash.
+    // Ignore a failed write. The test then sees the process exit without this line, and reports an
+    // unexpected crash.
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 

@@ -15,7 +15,8 @@ pub struct Incarnation(pub u32);
 
 display_as_number!(Incarnation);
 
-/// A Raft node: one incarnation of a broker.
+/// A Raft node: a broker id, plus a counter (the incarnation) that increases each time that broker
+/// rejoins with an empty disk.
 ///
 /// Raft is unsafe if a voter forgets its vote, so a broker that lost its disk rejoins as a
 /// different node.
@@ -28,7 +29,7 @@ pub struct NodeId {
 }
 
 impl NodeId {
-    /// The node of `broker` in `incarnation`.
+    /// Creates a node id from a broker id and that broker's incarnation.
     #[must_use]
     pub const fn new(broker: u32, incarnation: u32) -> Self {
         Self { broker: BrokerId(broker), incarnation: Incarnation(incarnation) }

@@ -53,7 +53,8 @@ impl BoundedDisk {
         // A file that fails to open here reports that to the handle's owner on the next use.
         let _open: Vec<_> = handles.iter().map(|handle| handle.file(&self.pool)).collect();
         let changed = change();
-        // After an error the names are uncertain, so the files stay open like removed ones.
+        // After an error, we don't know which path each file has, so it could not be reopened. Its
+        // descriptor then stays open until its handle is dropped.
         self.pool.table.end_change(from, to, changed.is_ok());
         changed
     }

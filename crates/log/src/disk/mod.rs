@@ -186,7 +186,8 @@ pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Like [`replace`], but distinguishes a full disk from other failures.
 pub(crate) fn try_replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let dir = path.parent().ok_or_else(|| io::Error::other("file without a directory"))?;
+    let dir =
+        path.parent().ok_or_else(|| io::Error::other("the file path has no parent directory"))?;
     let temporary = path.with_extension("tmp");
     remove_if_exists(disk, &temporary)?;
     write_new_file(disk, &temporary, |file| {

@@ -17,7 +17,7 @@ impl Log {
     /// from memory when it returns.
     ///
     /// `done` is called exactly once, in append order, after the fsync that covers the entries. If
-    /// the entries are rejected or the log is poisoned, `done` gets the error before this returns.
+    /// the entries are rejected or the log has failed, `done` gets the error before this returns.
     pub fn append(&self, entries: Vec<NewEntry>, done: Done) -> Result<Vec<Header>, Error> {
         let mut done = Some(done);
         let appended = self.try_append(entries, &mut done);

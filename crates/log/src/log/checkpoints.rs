@@ -1,4 +1,5 @@
-//! Writing and reading checkpoints. The state machine supplies them, and the flush job writes them.
+//! Writing and reading checkpoints. A checkpoint is a snapshot of the state machine just before a
+//! segment's first entry. The state machine supplies it, and the flush job writes it.
 
 use std::io;
 
@@ -34,13 +35,15 @@ impl Log {
         let index = checkpoint.index;
         let mut state = self.state();
         let Some(boundary) = state.boundary(index) else {
-            return rejected(format!("cannot save checkpoint {index}: no segment begins there"));
+            return rejected(format!(
+                "cannot save a snapshot at index {index}: no segment begins there"
+            ));
         };
         if boundary.has_checkpoint {
             return Ok(());
         }
         if boundary.log_tail != checkpoint.frontier {
-            return rejected(format!("checkpoint {index} does not match the log"));
+            return rejected(format!("the snapshot at index {index} does not match the log"));
         }
         state.checkpoints.insert(index, checkpoint);
         drop(state);
@@ -65,7 +68,8 @@ impl Log {
             }
             let mut state = self.state();
             state.checkpoints.remove(&checkpoint.index);
-            // If the segment was purged in the meantime, the next recovery removes the file.
+            // If the segment was deleted in the meantime, the next startup removes its checkpoint
+            // file.
             if let Some(segment) =
                 state.segments.iter().find(|s| s.first_index() == checkpoint.index)
             {
@@ -118,7 +122,7 @@ impl Log {
         };
         let reason = match Checkpoint::decode(&bytes) {
             Ok(checkpoint) if checkpoint.index == index => return Ok(checkpoint),
-            Ok(_) => "checkpoint has the wrong index".to_owned(),
+            Ok(_) => "the index in the snapshot file does not match the file's name".to_owned(),
             Err(err) => err.to_string(),
         };
         Err(Error::Corrupt { path, position: 0, reason })

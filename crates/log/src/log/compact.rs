@@ -27,7 +27,7 @@ use crate::entry::{Entry, Header, Kind, NewEntry};
 use crate::envelope::Part;
 use crate::error::Error;
 
-/// The memory overhead of a key in the offset map.
+/// The memory overhead of one key in the map from keys to their newest offsets (the offset map).
 const KEY_BYTES: usize = 64;
 
 /// The memory limits of a compaction pass.
@@ -90,11 +90,12 @@ struct Rule {
 
 #[derive(Debug)]
 enum Phase {
-    /// Building the offset map, continuing at this entry.
+    /// The pass is building the map from keys to their newest offsets, and reads this entry next.
     Keys(LogIndex),
-    /// Choosing the first segment that starts at or after this index.
+    /// The pass is about to pick the next segment: the first that starts at or after this index.
     Segment(LogIndex),
-    /// Checking whether a segment has any record to remove, continuing at `next`.
+    /// The pass is checking whether the segment `closed` has any record to remove, and reads the
+    /// entry `next` next.
     Check { closed: Closed, next: LogIndex },
     /// Rewriting a segment.
     Write(Box<Rewrite>),
@@ -114,7 +115,8 @@ impl Compaction {
             let state = log.state();
             let behind = state.segments.partition_point(|s| s.base_offset() <= done.to);
             let from = state.segments[behind.saturating_sub(1)].first_index();
-            // No record below the log start is left to be superseded, so skip that range.
+            // The records below the log start offset are already deleted, so treat that range as
+            // compacted.
             (from, done.to.max(state.first().base_offset().min(goal.to)))
         };
         let rule = Rule {
@@ -300,8 +302,8 @@ impl Rule {
         Ok(takes)
     }
 
-    /// Keeps all tombstones from `offset` on, because the batch there cannot be decoded. It may
-    /// hold records that those tombstones delete, and the keys would reappear.
+    /// Keeps all tombstones from `offset` on, because the batch there cannot be decoded. That batch
+    /// may hold older values of the deleted keys, which would reappear without the tombstones.
     fn keep_tombstones_from(&mut self, offset: Offset) {
         self.tombstones_to = self.tombstones_to.min(offset);
     }

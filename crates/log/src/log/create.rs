@@ -70,7 +70,8 @@ impl NewLog {
     }
 }
 
-/// Checks that the Raft group has no log, and finishes an interrupted deletion.
+/// Fails if the Raft group already has a log. If a crash interrupted the deletion of an earlier
+/// log, removes the rest of its files.
 fn prepare_create(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
     let dir = directory(&env.data, group);
     let io = |action| OpenError::io(action, dir.clone());
@@ -79,7 +80,8 @@ fn prepare_create(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
         return Err(OpenError::Exists { group });
     }
     if env.disk.exists(&dir).map_err(io("check for"))? {
-        // A directory without a vote record belongs to a lost replica. Don't overwrite it.
+        // If `votes.log` has no record of this directory, the replica's vote was lost. Don't
+        // overwrite its data.
         if record.is_none() {
             return Err(OpenError::Exists { group });
         }
@@ -89,8 +91,9 @@ fn prepare_create(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Installs built logs. A log exists once its vote record is durable, so `<group>.new` is synced
-/// first, and recovery finishes the rename after a crash.
+/// Moves newly built logs from their temporary directories, `<group>.new`, into place. A log counts
+/// as created once its record in `votes.log` is durable. The temporary directories are synced
+/// before that, so that recovery can finish the renames after a crash.
 fn install(logs: &[Arc<Log>]) -> Result<(), Failure> {
     let Some(env) = logs.first().map(|log| &log.env) else { return Ok(()) };
     env.disk.sync_dir(&env.data)?;
@@ -123,10 +126,13 @@ impl Log {
         let dir = directory(&env.data, group);
         let io = |action| OpenError::io(action, dir.clone());
         if env.votes.get(group).is_none() {
-            return Err(OpenError::Missing { group, reason: "it has no vote record" });
+            return Err(OpenError::Missing {
+                group,
+                reason: "votes.log has no record of this Raft group",
+            });
         }
         let noted = env.votes.delete_now(group);
-        noted.map_err(OpenError::failed("delete the vote record of", dir.clone()))?;
+        noted.map_err(OpenError::failed("record in votes.log the deletion of", dir.clone()))?;
         for dir in [dir.clone(), sibling_dir(env, group, "new"), sibling_dir(env, group, "old")] {
             disk::remove_tree(&*env.disk, &dir).map_err(io("remove"))?;
         }
@@ -134,7 +140,7 @@ impl Log {
     }
 }
 
-/// `<group>.<extension>` in the data directory.
+/// Returns the path `<group>.<extension>` in the data directory, next to the log's own directory.
 fn sibling_dir(env: &Env, group: RaftGroupId, extension: &str) -> PathBuf {
     env.data.join(format!("{group}.{extension}"))
 }
@@ -208,8 +214,8 @@ pub(super) fn switch(env: &Env, group: RaftGroupId) -> io::Result<()> {
     disk::remove_tree(&*env.disk, &old)
 }
 
-/// Finishes or rolls back a [`switch`] that a crash interrupted. Returns `false` if there is no
-/// log.
+/// Finishes or rolls back the replacement of a log's directory ([`switch`]), if a crash interrupted
+/// it. Returns `false` if there is no log.
 pub(super) fn finish_switch(env: &Env, group: RaftGroupId) -> io::Result<bool> {
     let dir = directory(&env.data, group);
     let new = sibling_dir(env, group, "new");

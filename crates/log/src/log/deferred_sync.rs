@@ -24,9 +24,9 @@ use crate::segment::Segment;
 /// segment, which waits for a full sync, takes longer.
 const OVERDUE_BYTES: u64 = 4 * 1024 * 1024;
 
-/// The deferred sync state of one log.
+/// The state of one log's deferred syncs, which happen after the appends were acknowledged.
 pub(super) struct DeferredSync {
-    /// Whether the topic's durability allows deferred syncs.
+    /// Whether the topic's durability setting allows acknowledging appends before they are synced.
     wanted: AtomicBool,
     /// Whether `votes.log` durably records that this log may ack entries before it syncs them.
     recorded: AtomicBool,

@@ -44,7 +44,7 @@ impl Encoded {
             assert_eq!(
                 cached.position,
                 start + encoded.bytes,
-                "an entry is written where it was planned"
+                "an entry must be written at the byte position that it was assigned on append"
             );
             encoded.push(cached, generation, synced_end);
         }

@@ -23,8 +23,8 @@ pub type Done = Box<dyn FnOnce(Result<(), Arc<io::Error>>) + Send>;
 /// A callback that runs after each flush. It has the same restrictions as [`Done`].
 pub type Listener = Arc<dyn Fn() + Send + Sync>;
 
-/// The source of segment generations, the numbers that seed each file's CRCs. It is random in
-/// production and seeded in tests.
+/// Returns a number for each new segment file (its generation), which seeds the file's CRCs. The
+/// numbers are random in production and reproducible in tests.
 pub type Generations = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The broker-wide resources that a log uses.

@@ -21,7 +21,8 @@ impl FlushJob for Log {
         // a new job. Do it only once we hold the flush lock: a hung file then blocks at most one
         // more flusher thread, and the others stay free for other logs.
         let _running = self.submitted.begin(self.env.votes.in_flight());
-        // On a nearly full disk, entries get the space first, then checkpoints, then indexes.
+        // The order matters on a nearly full disk: log entries get the remaining space first, then
+        // checkpoint (snapshot) files, then index files.
         let flushed = self.flush_pending().and_then(|()| self.write_checkpoints());
         match flushed {
             Ok(()) => {
@@ -95,8 +96,9 @@ impl Log {
         Ok(())
     }
 
-    /// Handles a full disk by requeueing the callbacks ahead of any newer ones. If the log must not
-    /// wait for space, it fails permanently instead, and the callbacks get the error.
+    /// Handles a flush that failed because the disk is full: puts its completion callbacks back at
+    /// the front of the queue, to wait for a retry. If the log is set not to wait for space, it
+    /// fails permanently instead, and the callbacks get the error.
     fn put_back(&self, mut done: Vec<Done>, syncs: bool, err: io::Error) -> Result<(), DiskFull> {
         let mut state = self.state();
         state.syncs |= syncs;
@@ -281,7 +283,7 @@ impl Log {
         assert_eq!(
             run[0].header.index(),
             state.written.next_index(),
-            "entries are written in order"
+            "entries must be written in index order"
         );
         state.written = last.header.log_tail();
         if syncs {

@@ -140,7 +140,8 @@ impl Log {
     pub fn entries(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<Entry>, Error> {
         self.collect(range, bytes_max, |segment, entry| match entry.envelope.header.kind {
             Kind::Records => Body::Slice(SegmentSlice::new(segment, entry)),
-            // Other bodies are small, needed immediately, and already read.
+            // Entries without records have small bodies that the caller needs right away, so return
+            // the bytes that were just read.
             _ => Body::Memory(entry.parts.clone()),
         })
     }
@@ -208,8 +209,8 @@ impl Log {
             if !budget.take(entry.envelope.table.body_bytes() as usize) && !entries.is_empty() {
                 return false;
             }
-            // The batches on disk already have their base offsets, which the CRC in the entry's
-            // header has verified.
+            // The base offsets of the batches need not be set here. They were set before the
+            // batches were written, and the CRC in the entry's header covers them.
             let body = body(segment, &entry);
             let original = entry.envelope.table.original;
             entries.push(Entry { header, batches: entry.batches, body, original });

@@ -72,10 +72,12 @@ pub struct Log {
     state: Mutex<State>,
     /// The flush lock, held while writing to the active segment.
     flush_lock: Mutex<()>,
-    /// The maintenance lock. It serializes truncations, purges, resets and deferred syncs.
+    /// The maintenance lock. Only one of these runs at a time: truncating the log, deleting old
+    /// segments, replacing the log with a snapshot, or syncing entries that were already
+    /// acknowledged.
     maintenance_lock: Mutex<()>,
-    /// The sync lock. The kernel reports a writeback error only once, so a concurrent second fsync
-    /// could falsely succeed.
+    /// The sync lock, which allows only one fsync at a time. The kernel reports a writeback error
+    /// only once, so a concurrent second fsync could falsely succeed.
     sync_lock: Mutex<()>,
     deferred_sync: DeferredSync,
     /// Tracks the queued and the running flush job.

@@ -57,7 +57,7 @@ impl Log {
         Self::recover(env, group, config, mark, Purpose::Open)
     }
 
-    /// Recovers the log, given that the entries below `mark` were synced.
+    /// Recovers the log. `mark` is the index below which all entries are known to have been synced.
     pub(super) fn recover(
         env: Env,
         group: RaftGroupId,
@@ -67,11 +67,15 @@ impl Log {
     ) -> Result<Opened, OpenError> {
         let dir = directory(&env.data, group);
         if env.votes.get(group).is_none_or(|record| record.deleted) {
-            return Err(OpenError::Missing { group, reason: "it has no vote record" });
+            return Err(OpenError::Missing {
+                group,
+                reason: "votes.log has no record of this Raft group",
+            });
         }
-        // If creating the log hit a full disk, its vote record must be written before the rename.
+        // If the disk filled up while this log was created, its record in `votes.log` may still be
+        // unwritten. Write it before moving the log's directory into place.
         let noted = env.votes.retry_pending(group);
-        noted.map_err(OpenError::failed("write the vote record of", dir.clone()))?;
+        noted.map_err(OpenError::failed("record in votes.log the creation of", dir.clone()))?;
         if !finish_switch(&env, group).map_err(OpenError::io("open", dir.clone()))? {
             return Err(OpenError::Missing { group, reason: "it has no directory" });
         }
@@ -113,7 +117,7 @@ struct Recovery<'a> {
     damaged_starts: Vec<LogIndex>,
 }
 
-/// The files of a log, by first index.
+/// The files in a log's directory, identified by the first index of their segment.
 #[derive(Default)]
 struct Names {
     logs: BTreeSet<LogIndex>,
@@ -226,8 +230,9 @@ impl Recovery<'_> {
         Ok(Some(Segment::new(Arc::clone(disk), path, head, writer, bytes)))
     }
 
-    /// Removes the leftovers of an interrupted purge. Any other checkpoint without a segment means
-    /// that a segment was lost.
+    /// Removes the files that were left behind when a crash interrupted the deletion of old
+    /// segments. Any other checkpoint (snapshot) file without its segment means that a segment was
+    /// lost.
     fn sweep(&self, names: &Names, first: LogIndex) -> Result<(), OpenError> {
         let remove = |index: LogIndex, extension| {
             let path = self.dir.join(file_name(index, extension));
@@ -238,9 +243,8 @@ impl Recovery<'_> {
         }
         for index in names.checkpoints.difference(&names.logs) {
             if *index > first {
-                return Err(
-                    self.bad_head(*index, "segment is missing, but its checkpoint exists".into())
-                );
+                return Err(self
+                    .bad_head(*index, "segment is missing, but its snapshot file exists".into()));
             }
             remove(*index, "start")?;
         }
@@ -296,7 +300,7 @@ impl Recovery<'_> {
         };
         Ok(match Checkpoint::decode(&Bytes::from(bytes)) {
             Ok(checkpoint) if checkpoint.frontier == segment.head.log_tail => Ok(()),
-            Ok(_) => Err("checkpoint does not match its segment".to_owned()),
+            Ok(_) => Err("snapshot file does not match its segment".to_owned()),
             Err(MalformedCheckpoint::NewerFormat(format)) => {
                 let supported = Checkpoint::FORMAT;
                 return Err(OpenError::NewerFormat { path, format, supported });
@@ -392,7 +396,9 @@ impl Recovery<'_> {
                 segment::torn_bytes(&*file, generation, position, end).map_err(read_error)?;
             if bytes > 0 && self.purpose == Purpose::Open {
                 let marked = torn::write_marker(&*self.env.disk, &self.dir);
-                marked.map_err(self.io("mark the torn tail of", &self.dir))?;
+                marked.map_err(
+                    self.io("record that an incomplete write was discarded in", &self.dir),
+                )?;
             }
             self.torn_bytes += bytes;
             segment.truncate(position);

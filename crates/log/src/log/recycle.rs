@@ -42,7 +42,7 @@ struct RecycledFile {
 }
 
 impl RecycledFiles {
-    /// Forgets all files, after their directory was replaced.
+    /// Forgets all files that were kept for reuse. Called after the log's directory was replaced.
     pub(super) fn clear(&mut self) {
         self.kept.clear();
         self.taken = None;
@@ -100,7 +100,8 @@ impl Log {
         })
     }
 
-    /// Deletes the expired files. No sync is needed, because recovery deletes all recycled files.
+    /// Deletes the files that have been kept for reuse for too long. The deletion need not be
+    /// synced, because startup deletes all such files anyway.
     fn remove_overdue(&self) -> io::Result<()> {
         loop {
             // Keep this a separate statement, so the state lock is released before the removal.
@@ -120,7 +121,9 @@ impl Log {
             state.recycled_files.taken = None;
             Arc::clone(state.last())
         };
-        // Sync now. A later roll finds nothing to truncate, and assumes that the length is durable.
+        // Cut the old data off the reused file, and sync that now. When the segment is rolled
+        // later, there is nothing left to cut off, so the roll assumes that the file's length is
+        // durable.
         if last.holds_leftovers() && last.release_preallocated()? {
             self.sync_segment(&last)?;
         }

@@ -55,7 +55,8 @@ impl Log {
     /// active segment, or an I/O error.
     pub fn repair_segment(self: &Arc<Self>, first: LogIndex) -> Result<SegmentRepair, Error> {
         let closed = self.closed_segment(first)?;
-        // Reset the compaction progress before fetching: the fetched entries may be less compacted.
+        // Mark the segment as not compacted before fetching entries, because the other replica may
+        // still have records that we had already compacted away.
         self.uncompact(closed.segment.base_offset())?;
         let mut scanner = closed.segment.scan_separately(CHUNK_BYTES)?;
         let rewrite = Rewrite::begin(self, closed)?;
@@ -77,7 +78,9 @@ impl Log {
             let state = self.state();
             if state.first_index() == first {
                 return Err(Error::Refused {
-                    reason: format!("cannot remove checkpoint {first}: the log begins there"),
+                    reason: format!(
+                        "cannot remove the snapshot at index {first}: the log starts from it"
+                    ),
                 });
             }
             let at = state.segment_of(first).ok_or(Error::Gone { index: first })?;
@@ -131,11 +134,13 @@ impl SegmentRepair {
         // Copy before taking the lock that blocks truncation: bad sectors can make this very slow.
         let kept = save_copy(disk, &segment.path, &aside);
         let finished = kept.map_err(Error::io("save a copy of", &segment.path)).and_then(|()| {
-            // Reset the progress again: a compaction may have started since the repair began.
+            // Mark the segment as not compacted once more: a compaction may have started since the
+            // repair began.
             rewrite.finish(|| log.uncompact_within(segment.base_offset()))
         });
         if finished.is_err() && !log.contains_segment(&segment) {
-            // The segment is gone, so no purge would ever delete the copy.
+            // The segment no longer exists, so retention would never delete the copy of its corrupt
+            // file. Delete the copy now.
             disk::remove_if_exists(disk, &aside).map_err(Error::io("remove", &aside))?;
         }
         finished.map(|()| aside)

@@ -69,7 +69,7 @@ pub(super) struct Closed {
     pub(super) segment: Arc<Segment>,
     /// The state of the log after the segment's last entry.
     pub(super) end: LogTail,
-    /// The segment's truncation count at the time of the lookup.
+    /// How many times the segment had been truncated when it was looked up.
     truncations: usize,
 }
 
@@ -128,7 +128,8 @@ impl Rewrite {
             position += bytes;
             run.push(cached);
         }
-        // Record all earlier entries as synced. The whole file is synced before it is used.
+        // Each entry's header says how far the log was synced when it was written. We can claim
+        // that all earlier entries were, because the whole file is synced before it is used.
         let Some(first) = run.first() else { return Ok(()) };
         let synced_end = first.header.position.index;
         let encoded = Encoded::of(&run, start, self.head.generation, synced_end);

@@ -34,8 +34,9 @@ impl Log {
         state.rolls |= state.may_roll();
     }
 
-    /// Whether [`Log::roll_after`] might request a roll. It avoids I/O by using the append time in
-    /// the segment header, which is a lower bound for the first entry's.
+    /// Whether the active segment may be older than `age`, so that [`Log::roll_after`] is worth
+    /// calling. To avoid I/O, this uses the time in the segment's header, which is never later than
+    /// the append time of its first entry.
     #[must_use]
     pub fn may_roll_after(&self, age: Duration, now: Timestamp) -> bool {
         let state = self.state();

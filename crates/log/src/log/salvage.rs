@@ -58,7 +58,7 @@ impl Log {
     /// The marker cannot be written.
     pub fn mark_damaged(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
-        mark_unfinished(env, &dir).map_err(OpenError::io("write the corruption marker in", dir))
+        mark_unfinished(env, &dir).map_err(OpenError::io("mark the log as corrupt in", dir))
     }
 
     /// Marks a log as behind, because it may have lost acknowledged but unsynced entries in a power
@@ -75,7 +75,7 @@ impl Log {
             let is_there = env.disk.exists(&dir)? && !env.disk.exists(&path)?;
             if is_there { disk::replace(&*env.disk, &path, BEHIND) } else { Ok(()) }
         };
-        mark().map_err(OpenError::io("write the catch-up marker in", dir))
+        mark().map_err(OpenError::io("mark the log as possibly incomplete in", dir))
     }
 
     /// Whether [`Log::mark_behind`] has marked the log as possibly lacking its last entries.
@@ -85,7 +85,8 @@ impl Log {
     /// The marker cannot be read.
     pub fn is_behind(env: &Env, group: RaftGroupId) -> Result<bool, OpenError> {
         let dir = directory(&env.data, group);
-        is_marked_behind(env, &dir).map_err(OpenError::io("read the catch-up marker in", dir))
+        is_marked_behind(env, &dir)
+            .map_err(OpenError::io("check whether the log is marked as incomplete in", dir))
     }
 
     /// Recovers a corrupt log up to its first corrupt entry. Blocks.
@@ -98,8 +99,7 @@ impl Log {
     pub fn salvage(env: &Env, group: RaftGroupId, config: &Config) -> Result<Salvaged, OpenError> {
         let dir = directory(&env.data, group);
         let mark_damaged = || {
-            mark_unfinished(env, &dir)
-                .map_err(OpenError::io("write the corruption marker in", &dir))
+            mark_unfinished(env, &dir).map_err(OpenError::io("mark the log as corrupt in", &dir))
         };
         if !Self::is_behind(env, group)? {
             mark_damaged()?;
@@ -200,7 +200,8 @@ impl Log {
 
 fn mark_unfinished(env: &Env, dir: &Path) -> io::Result<()> {
     let path = dir.join(UNFINISHED);
-    // Entries fetched from the leader may be less compacted than ours were.
+    // Forget how far the log was compacted: the entries fetched from the leader may still have
+    // records that we had compacted away.
     Compacted::forget(&*env.disk, dir)?;
     if is_marked_behind(env, dir)? {
         return disk::replace(&*env.disk, &path, b"");
@@ -219,7 +220,7 @@ fn is_marked_behind(env: &Env, dir: &Path) -> io::Result<bool> {
     }
 }
 
-/// Whether all of a log's segments have been set aside.
+/// Whether a repair has taken all segments out of the log, by renaming their files.
 fn is_emptied(env: &Env, dir: &Path) -> io::Result<bool> {
     let names = env.disk.list(dir)?;
     let set_aside = |name: &String| name.ends_with(CORRUPT_COPY) || name.ends_with(ASIDE);

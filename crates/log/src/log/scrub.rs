@@ -55,7 +55,7 @@ pub struct Scrub {
     log: Arc<Log>,
     /// The next segment to scrub starts at or after this index.
     from: LogIndex,
-    /// Segments that start at or after this index are not scrubbed.
+    /// The end of the range to check: segments that start at or after this index are skipped.
     to: LogIndex,
     scan: Option<Scan>,
 }
@@ -68,7 +68,7 @@ struct Scan {
     /// For a closed segment, the state that the log must have after its last entry, according to
     /// the next segment's header.
     end: Option<LogTail>,
-    /// The byte ranges of padding that is not zero.
+    /// The byte ranges of padding between entries that should be all zeros but are not.
     bad_padding: Vec<Range<u64>>,
 }
 
@@ -235,7 +235,7 @@ impl Log {
         }
         segment
             .zero_padding(bad_padding)
-            .map_err(Error::io("zero the padding in", &segment.path))?;
+            .map_err(Error::io("repair the padding between entries in", &segment.path))?;
         let (path, places) = (segment.path.display(), bad_padding.len());
         Ok(Some(format!(
             "{path}: corrupt padding in {places} places, first at byte {}",

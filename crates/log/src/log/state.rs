@@ -18,7 +18,7 @@ use crate::envelope::Table;
 use crate::log_tail::LogTail;
 use crate::segment::{Head, Segment, newest_in_batch};
 
-/// A queue is never shrunk below this capacity.
+/// When a queue's excess capacity is released, it keeps room for at least this many items.
 const QUEUE_CAPACITY_MIN: usize = 16;
 
 /// The estimated memory overhead of a cached entry, in addition to its body.
@@ -98,7 +98,8 @@ pub(super) struct State {
     pub(super) listeners: Vec<Listener>,
     /// How far the closed segments are compacted.
     pub(super) compacted: Compacted,
-    /// How many times `compacted` has been invalidated.
+    /// How many times a repair, truncation or reset has invalidated `compacted`. A compaction pass
+    /// saves its progress only if this count did not change while it ran.
     pub(super) uncompactions: u64,
     /// Whether the next entry starts a new segment, even if the active one is not full.
     pub(super) rolls: bool,
@@ -152,7 +153,7 @@ impl State {
         if self.poison.is_some() { None } else { self.unindexed.pop_front() }
     }
 
-    /// Whether the segment's index file is not expected to exist yet.
+    /// Whether the segment's index file has yet to be written, so that its absence is not a fault.
     pub(super) fn awaits_index(&self, segment: &Arc<Segment>) -> bool {
         self.is_last(segment) || self.unindexed.iter().any(|one| Arc::ptr_eq(one, segment))
     }

@@ -1,4 +1,5 @@
-//! The marker of a log whose torn tail was discarded.
+//! The marker file that records that recovery discarded an incomplete write (a torn tail) from the
+//! end of a log.
 //!
 //! Recovery cannot tell a write that a crash interrupted from an acked write that was corrupted
 //! afterwards, so the replica may have discarded entries that it acked. It must be careful in
@@ -16,7 +17,7 @@ use super::{Log, directory, lock};
 use crate::disk::{self, Disk, Open};
 use crate::full_disk::Failure;
 
-/// The name of the marker file.
+/// The name of the empty file that records that an incomplete last write was discarded.
 const TORN: &str = "torn";
 
 impl Log {
@@ -36,7 +37,8 @@ impl Log {
     /// # Errors
     /// The disk failed.
     pub fn clear_torn_marker(&self) -> io::Result<()> {
-        // A closed log must not remove the marker of the log that is opened after it.
+        // A closed log must not remove the marker file: the directory may have been reopened as a
+        // new `Log`, which still needs it.
         let _maintenance = lock(&self.maintenance_lock);
         if self.poisoned().is_some() {
             return Ok(());

@@ -198,7 +198,7 @@ impl Log {
         {
             return Err(Error::Refused {
                 reason: format!(
-                    "cannot reset the log: invalid checkpoint at index {}",
+                    "cannot replace the log with the snapshot at index {}: the snapshot is invalid",
                     checkpoint.index
                 ),
             });
@@ -238,7 +238,8 @@ impl Log {
         let generation = (self.env.generations)();
         let head = Head { group: self.group, generation, log_tail: checkpoint.frontier };
         let segment = build(&self.env, head, checkpoint)?;
-        // After the switch, an old segment's path may refer to a file of the new log.
+        // Mark the old segments as deleted, so that readers don't open their paths. Once the
+        // directory is replaced, those paths may refer to files of the new log.
         self.state().segments.iter().for_each(|segment| segment.kill());
         switch(&self.env, self.group)?;
         Ok(segment)

@@ -21,7 +21,8 @@ pub(crate) struct Point {
     pub(crate) newest_before: Option<Timestamp>,
 }
 
-/// The index points of a segment; the first entry always has one. On disk:
+/// A segment's sparse index: the locations (points) of some of its entries, always including the
+/// first. On disk:
 ///
 /// ```text
 ///  0  magic       8  "tideindx"
@@ -48,8 +49,8 @@ impl Index {
     /// The size of the index file's header, which precedes the points.
     pub(crate) const HEAD_BYTES: usize = 48;
 
-    /// Accounts for a new entry, and adds a point for it if the last point is at least
-    /// `every_bytes` back.
+    /// Updates the index for a newly written entry. The entry's location is added only if it is at
+    /// least `every_bytes` after the last indexed entry.
     pub(crate) fn note(
         &mut self,
         header: &Header,
@@ -73,19 +74,20 @@ impl Index {
         self.newest
     }
 
-    /// The point from which to scan for the entry with this index.
+    /// The indexed entry from which to scan forward to find the entry with this Raft index.
     pub(crate) fn by_index(&self, index: LogIndex) -> Option<Point> {
         self.last_where(|point| point.index <= index)
     }
 
-    /// The point from which to scan for the record with this offset. It is the last point at or
-    /// below the offset, because entries without records share their base offset with the next
-    /// entry.
+    /// The indexed entry from which to scan forward to find the record with this offset. Several
+    /// entries can share a base offset, because entries without records take no offsets, so this
+    /// picks the last one at or below the offset.
     pub(crate) fn by_offset(&self, offset: Offset) -> Option<Point> {
         self.last_where(|point| point.offset <= offset)
     }
 
-    /// The point from which to scan for the first batch that has a record at or after `timestamp`.
+    /// The indexed entry from which to scan forward to find the first batch that has a record at or
+    /// after `timestamp`.
     pub(crate) fn by_timestamp(&self, timestamp: Timestamp) -> Option<Point> {
         // If the newest timestamp is -1, the index was built from batch headers whose max timestamp
         // was not set. It says nothing about the records, so search from the start.
@@ -132,8 +134,8 @@ impl Index {
         out
     }
 
-    /// Decodes an index file. Returns `None` if it is corrupt, or was written for another
-    /// generation or length of the segment.
+    /// Decodes an index file. Returns `None` if it is corrupt, or if it describes another version
+    /// of the segment file, with a different length or random id (`generation`).
     pub(crate) fn decode(bytes: &[u8], generation: u64, end: u64) -> Option<Self> {
         let newest = Self::decode_newest(bytes, generation, end)?;
         let mut reader = Reader::new(&bytes[40..]);

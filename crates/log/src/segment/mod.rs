@@ -48,10 +48,10 @@ pub(crate) struct Segment {
     writer: Mutex<Option<Arc<dyn File>>>,
     file: Mutex<Option<Arc<dyn File>>>,
     index: Mutex<Option<Index>>,
-    /// The newest record timestamp, once it was looked up in a closed segment.
+    /// Caches the newest record timestamp of a closed segment, after the first lookup.
     newest: Mutex<Option<Option<Timestamp>>>,
-    /// The newest record timestamp from a full scan, used if a closed segment's index is
-    /// unreliable.
+    /// The newest record timestamp, found by reading the whole closed segment. It is used if the
+    /// index file has no valid timestamp.
     scanned_newest: Mutex<Option<Option<Timestamp>>>,
     /// The position in the file at which the written entries end.
     end: AtomicU64,
@@ -61,8 +61,8 @@ pub(crate) struct Segment {
     recycled: AtomicBool,
     /// The position below which the kernel was advised to drop the cached pages.
     uncached_end: AtomicU64,
-    /// The position of each truncation so far. Readers use it to detect that their bytes were
-    /// replaced.
+    /// For each truncation so far, the byte position at which the file was cut. A reader uses this
+    /// to detect that the bytes that it read have since been replaced.
     truncations: Mutex<Vec<u64>>,
     /// Whether the file was deleted or replaced.
     dead: AtomicBool,
@@ -104,7 +104,9 @@ impl Segment {
     /// Creates a segment file. The header and the directory entry are synced before any entry is
     /// written, so a file with entries and an invalid header is corrupt, never torn.
     pub(crate) fn create(disk: &Arc<dyn Disk>, path: PathBuf, head: Head) -> Result<Self, Failure> {
-        let dir = path.parent().ok_or_else(|| io::Error::other("segment without a directory"))?;
+        let dir = path
+            .parent()
+            .ok_or_else(|| io::Error::other("the segment's path has no parent directory"))?;
         let file = disk::write_new_file(&**disk, &path, |file| {
             head.write(file)?;
             file.sync_all()
@@ -277,7 +279,7 @@ impl Segment {
         chunk: usize,
         lookup: impl FnOnce(&Index) -> Option<Point>,
     ) -> Result<Scanner, Error> {
-        // Take the truncation count before reading, so that any later truncation is detected.
+        // Note the number of truncations before reading, so that any later truncation is detected.
         let truncations = self.truncations();
         let point = self.with_index(lookup)?;
         let position = point.map_or(Head::BYTES as u64, |point| point.position);
@@ -357,7 +359,8 @@ impl Segment {
         Error::Corrupt { path: self.path.clone(), position, reason }
     }
 
-    /// Marks the file as deleted or replaced. Readers that still hold a slice get [`Error::Gone`].
+    /// Marks the file as deleted or replaced. A reader that still refers to an entry in it gets
+    /// [`Error::Gone`].
     pub(crate) fn kill(&self) {
         self.dead.store(true, Ordering::Release);
         self.close();
@@ -420,7 +423,8 @@ impl Segment {
         lock(&self.truncations).len()
     }
 
-    /// Whether the bytes below `end` are unchanged since the truncation count was `truncations`.
+    /// Whether the bytes below `end` are unchanged since an earlier moment, at which the segment
+    /// had been truncated `truncations` times.
     fn intact(&self, truncations: usize, end: u64) -> bool {
         !self.dead.load(Ordering::Acquire)
             && lock(&self.truncations)[truncations..].iter().all(|cut| *cut >= end)

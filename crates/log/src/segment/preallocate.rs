@@ -45,7 +45,8 @@ impl Segment {
                 self.file_end.store(preallocated_end, Ordering::Relaxed);
                 Ok(())
             }
-            // Preallocation is optional. Free the space, which may still be enough for entries.
+            // The disk is full, and preallocation is optional. Remove the zeros that were written,
+            // so that log entries can use that space.
             Err(Failure::Full(_)) => self.truncate_file(file, end),
             Err(Failure::Final(err)) => Err(err),
         }

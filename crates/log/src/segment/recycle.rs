@@ -90,7 +90,8 @@ impl Segment {
     }
 }
 
-/// Whether the file has an end marker at `position`.
+/// Whether the bytes at `position` are the marker that separates a reused file's entries from its
+/// old data.
 pub(super) fn is_end_marked(file: &dyn File, generation: u64, position: u64) -> io::Result<bool> {
     let mut found = [0; 8];
     let read = disk::read(file, &mut found, position)?;

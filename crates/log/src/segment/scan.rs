@@ -25,7 +25,7 @@ pub(crate) struct Scanned {
     pub(crate) envelope: Envelope,
     /// The entry's body, as slices of the chunk that was read.
     pub(crate) parts: SmallVec<[Bytes; 1]>,
-    /// The segment's truncation count when the scan began.
+    /// How many times the segment had been truncated when the scan began.
     pub(crate) truncations: usize,
     /// The headers of the entry's batches.
     pub(crate) batches: SmallVec<[Info; 1]>,
@@ -108,7 +108,8 @@ impl Scanner {
         self
     }
 
-    /// Records the segment's truncation count at the start of this scan.
+    /// Records how many times the segment has been truncated so far, so that a truncation during
+    /// this scan can be detected.
     pub(crate) const fn since(mut self, truncations: usize) -> Self {
         self.truncations = truncations;
         self
@@ -147,8 +148,9 @@ impl Scanner {
         Ok(())
     }
 
-    /// Skips the corruption at the current position, up to the first valid envelope that is
-    /// `wanted`. Returns the new position, or `None` without moving if there is no such envelope.
+    /// Skips the corruption at the current position, up to the first valid entry header that
+    /// `wanted` accepts. Returns the new position, or `None` without moving if there is no such
+    /// header.
     pub(crate) fn skip_corruption(
         &mut self,
         wanted: impl Fn(&Envelope) -> bool,
@@ -292,7 +294,8 @@ fn envelope_at(
 ) -> io::Result<Option<Envelope>> {
     let fixed = read(file, position, ENVELOPE_BYTES_MIN)?;
     let Some(extent) = Extent::peek(&fixed, generation) else { return Ok(None) };
-    // The envelope's CRC covers the start of every batch, so read the body too. It isn't verified.
+    // The CRC in the entry's header also covers the start of every batch, so read the body too. The
+    // rest of the body is not verified here.
     let left = usize::try_from(end - position).unwrap_or(usize::MAX);
     let bytes = read(file, position, extent.bytes().min(left))?;
     Ok(Envelope::decode(&bytes, generation).ok())

@@ -52,7 +52,9 @@ impl SegmentSlice {
         let envelope = Envelope::decode(&bytes, self.segment.head.generation)
             .map_err(|flaw| corrupt(flaw.to_string()))?;
         if envelope.header != self.header {
-            return Err(corrupt("found a different entry than expected".to_owned()));
+            return Err(corrupt(
+                "the entry at this position has changed since it was last read".to_owned(),
+            ));
         }
         let body = bytes.slice(envelope.table.envelope_bytes()..);
         envelope.check_body(&body).map_err(|flaw| corrupt(flaw.to_string()))

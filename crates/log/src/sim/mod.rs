@@ -252,7 +252,8 @@ impl Inner {
 
     fn free_bytes(&self) -> u64 {
         match self.capacity_bytes {
-            // Summing all file sizes on every write would slow down long simulations.
+            // With unlimited capacity, skip summing the file sizes. Doing that on every write would
+            // slow down long simulations.
             u64::MAX => u64::MAX,
             capacity => capacity.saturating_sub(self.now.used()),
         }

@@ -86,7 +86,8 @@ impl Head {
     }
 }
 
-/// The open votes file. The flush lock of the votes protects it.
+/// The open votes file, `votes.log`. It is accessed only under the lock that serializes its
+/// flushes.
 #[derive(Debug)]
 pub(super) struct VotesFile {
     disk: Arc<dyn Disk>,
@@ -96,8 +97,9 @@ pub(super) struct VotesFile {
     generation: u64,
     /// The sequence number of the next record. All earlier records are synced.
     next: u64,
-    /// Whether the last votes in the file are not yet followed by a record that shows that they
-    /// were synced. Without one, recovery would mistake their corruption for an interrupted write.
+    /// Whether the newest votes still lack a following record. Recovery needs such a record as
+    /// proof that they were synced. Without it, recovery would mistake corruption of those votes
+    /// for an interrupted write.
     unsealed: bool,
 }
 
@@ -152,7 +154,8 @@ impl VotesFile {
         let head = Head::decode(&bytes, &self.path);
         Ok(match head.and_then(|head| replay(&bytes, &head, &self.path)) {
             Ok((_, next)) if next == self.next => None,
-            // Recovery would mistake this for a torn write and silently forget the record.
+            // The file ends with an invalid record. Report it, because the next startup would
+            // mistake it for an interrupted write and silently drop it.
             Ok((_, next)) => Some(format!(
                 "{}: record {next} of {} at byte {} is corrupt",
                 self.path.display(),

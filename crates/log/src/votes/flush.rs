@@ -28,7 +28,8 @@ impl VotesLog {
     }
 
     fn check_written(&self, group: RaftGroupId) -> Result<(), Failure> {
-        // Wait for any running flush. It has taken the dirty records, and may yet put them back.
+        // Wait for any running flush. It has taken the changed records out of `dirty`, and puts
+        // them back if the disk is full.
         let _written = self.file();
         let state = self.state();
         match &state.poison {
@@ -68,7 +69,8 @@ impl VotesLog {
 impl FlushJob for VotesLog {
     fn flush(&self) {
         let mut file = self.file();
-        // As in a log, take the lock first, so a hung file blocks at most one more flusher thread.
+        // Mark the flush as running only after taking the file's lock. Until then no further flush
+        // is queued, so a hung file blocks at most one more flusher thread.
         let _running = self.submitted.begin(&self.in_flight);
         let mut state = self.state();
         if let Some(poison) = state.poison.clone() {
@@ -99,7 +101,8 @@ impl FlushJob for VotesLog {
 /// The records and callbacks of one flush.
 struct Batch {
     dirty: Vec<(RaftGroupId, VoteRecord)>,
-    /// All records, if the file is to be compacted.
+    /// The records of all Raft groups, if this flush should rewrite the whole file instead of
+    /// appending to it.
     all: Option<Vec<(RaftGroupId, VoteRecord)>>,
     done: Vec<Done>,
     urgent: bool,
@@ -111,7 +114,8 @@ impl Batch {
     fn write(&self, file: &mut VotesFile) -> Result<u64, Failure> {
         if let Some(all) = &self.all {
             match file.compact(all) {
-                // Compaction does not fit on the disk, but appending only the changes may.
+                // There is no space for a compacted copy of the file, but there may be enough to
+                // append only the changes.
                 Err(Failure::Full(_)) if !self.corrupt => {}
                 compacted => return compacted,
             }

@@ -51,7 +51,7 @@ pub struct VotesLog {
     /// The logs that ack before fsync and have too many unsynced bytes to wait for the next
     /// [`VotesLog::tick`].
     overdue: Arc<Unsynced>,
-    /// The file. Its mutex is the flush lock.
+    /// The open `votes.log`. Holding this mutex is what allows only one flush at a time.
     file: Mutex<VotesFile>,
     submitted: Submitted,
     in_flight: InFlightFlushes,
@@ -63,14 +63,14 @@ struct State {
     /// The Raft groups whose record has changed since it was last written.
     dirty: BTreeSet<RaftGroupId>,
     done: Vec<Done>,
-    /// Whether a dirty record has a change that must not be lost, such as a vote.
+    /// Whether any unwritten record has a change that must not be lost, such as a vote.
     urgent: bool,
-    /// Whether the next flush should make sure that a record follows the last votes, to show
-    /// recovery that they were synced.
+    /// Whether the next flush must write a record after the newest votes, even an empty one.
+    /// Recovery takes such a record as proof that those votes were synced.
     seal: bool,
     /// Whether the file is corrupt and must be rewritten.
     corrupt: bool,
-    /// Whether dirty records are waiting for free disk space.
+    /// Whether changed records are waiting for free disk space.
     waits_for_space: bool,
     poison: Option<Arc<io::Error>>,
 }
@@ -219,8 +219,8 @@ impl VotesLog {
             state.urgent |= lowered;
             lowered
         };
-        // If the mark in memory was already low enough, so is the one on disk, unless an earlier
-        // change is still waiting for disk space.
+        // If the synced index in memory was already low enough, so is the one on disk, unless an
+        // earlier change is still waiting for disk space.
         if lowered { self.flush_now(group) } else { self.retry_pending(group) }
     }
 
@@ -350,7 +350,7 @@ impl State {
         change: impl FnOnce(&mut VoteRecord),
     ) -> io::Result<()> {
         let Some(record) = self.groups.get_mut(&group) else {
-            let message = format!("Raft group {group} has no vote record");
+            let message = format!("votes.log has no record of Raft group {group}");
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
         };
         change(record);

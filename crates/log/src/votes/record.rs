@@ -37,7 +37,8 @@ pub struct VoteRecord {
     /// A position known to be committed. It is only a hint, and may be beyond the log's end after a
     /// crash.
     pub commit: Option<LogPosition>,
-    /// The durable mark: every entry *below* this index is synced. It may lag behind the log.
+    /// Every entry *below* this index is known to be synced. The log may have synced further
+    /// entries since.
     pub mark: LogIndex,
     /// Whether the replica was deleted from this node. Its vote is kept.
     pub deleted: bool,
@@ -121,8 +122,8 @@ impl Record {
         out
     }
 
-    /// Decodes a record. Returns `None` if it is corrupt or belongs to another generation of the
-    /// file.
+    /// Decodes a record. Returns `None` if it is corrupt, or was written before the file was last
+    /// compacted, which changes `generation`.
     pub(crate) fn decode(bytes: &[u8], generation: u64) -> Option<Self> {
         let bytes = bytes.get(..Self::BYTES)?;
         let mut reader = Reader::new(bytes);

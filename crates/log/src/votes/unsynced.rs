@@ -1,4 +1,4 @@
-//! The queue of logs that have acknowledged entries waiting for a deferred sync.
+//! The queue of logs that have acknowledged entries before syncing them, and still need that sync.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,8 +15,9 @@ impl VotesLog {
         self.unsynced.push(group, job);
     }
 
-    /// Runs the sync `job` now. If other overdue syncs are still running, it runs with the next
-    /// call instead.
+    /// Starts `job`, which syncs a Raft group's log, without waiting for the next
+    /// [`VotesLog::tick`]. If jobs from earlier calls are still running, it stays queued until the
+    /// next call.
     pub(crate) fn sync_soon(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
         self.overdue.push(group, job);
         self.overdue.start(&*self.flusher);

@@ -1,39 +1,40 @@
-//! Stands in for the crate of this name, by which openraft counts what nobody here reads: its
-//! statistics can be asked for only with a feature that is not enabled.
+//! A no-op replacement for the `base2histogram` crate, which openraft uses for its statistics.
+//! Tidelog never reads those statistics, and does not enable the openraft feature that exposes
+//! them.
 //!
-//! The real one computes 26 MiB of tables in each process, and each Raft group fills 15 histograms.
-//! What is counted here is forgotten.
+//! The real crate computes 26 MiB of tables in each process, and each Raft group fills 15
+//! histograms. This replacement discards every value.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// A histogram without memory.
+/// A histogram that stores nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Histogram<T = ()>(PhantomData<T>);
 
 impl<T> Histogram<T> {
-    /// An empty one, as all are.
+    /// Creates a histogram, which always stays empty.
     #[must_use]
     pub const fn new() -> Self {
         Self(PhantomData)
     }
 
-    /// Forgets a value.
+    /// Discards a value.
     pub const fn record(&mut self, _: u64) {}
 
-    /// Forgets a value that came several times.
+    /// Discards a value and the number of times that it occurred.
     pub const fn record_n(&mut self, _: u64, _: u64) {}
 
-    /// What was recorded: nothing.
+    /// Returns all zeros, because no value is stored.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats::default()
     }
 }
 
-/// Percentiles of nothing.
+/// The percentiles of a histogram, which are always zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "they are what they are called")]
+#[expect(missing_docs, reason = "the field names are self-explanatory")]
 pub struct PercentileStats {
     pub samples: u64,
     pub p0_1: u64,
@@ -52,24 +53,24 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// A chart of nothing.
+/// A chart that prints nothing.
 #[derive(Clone, Debug, Default)]
 pub struct AsciiChart;
 
 impl AsciiChart {
-    /// An empty one.
+    /// Creates an empty chart.
     #[must_use]
     pub const fn new() -> Self {
         Self
     }
 
-    /// The same chart.
+    /// Returns the chart unchanged.
     #[must_use]
     pub fn add(self, _: &str, _: Histogram) -> Self {
         self
     }
 
-    /// The same chart.
+    /// Returns the chart unchanged.
     #[must_use]
     pub const fn detailed(&self) -> &Self {
         self

@@ -53,7 +53,9 @@ async fn submit<T: Send + 'static>(
 ) -> io::Result<T> {
     let (done, result) = oneshot::channel();
     executor.run(Box::new(move || job(done)));
-    result.await.map_err(|_| io::Error::other("blocking work panicked or its executor stopped"))
+    result.await.map_err(|_| {
+        io::Error::other("a background disk operation panicked, or its thread pool has stopped")
+    })
 }
 
 /// A fixed number of threads that share one queue.

@@ -41,7 +41,8 @@ pub(super) struct Appends<'s, S> {
     sent: Option<LogPosition>,
     /// A delayed request that only advances the commit index, and when to send it.
     commit_only: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
-    /// For a throttled learner: the leader's term, and when the next request may be sent.
+    /// Set if the follower is a learner whose replication is rate-limited: the leader's term, and
+    /// the earliest time at which the next request may be sent.
     next_at: Option<(Term, Instant)>,
     failed: bool,
 }

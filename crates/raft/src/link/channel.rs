@@ -9,8 +9,8 @@ use tonic::transport::{Channel, Endpoint};
 use super::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 use crate::environment::connector::Connector;
 
-/// Opens an HTTP/2 channel to `address`. The channel never reconnects: its owner does, so that it
-/// sees each failure and its cause.
+/// Opens an HTTP/2 channel to `address`. The channel never reconnects by itself. The caller does
+/// that, so that it sees each failure and its cause.
 ///
 /// # Errors
 /// The connection fails. `ConnectionRefused` distinguishes a dead process from a slow one.

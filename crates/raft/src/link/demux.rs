@@ -29,7 +29,8 @@ use crate::store::disk_space::DiskSpace;
 /// The minimum number of Raft groups in `pending` before idle ones are pruned.
 const PENDING_MIN: usize = 1024;
 
-/// The maximum number of outstanding calls per Raft group and caller while the disk is full.
+/// The maximum number of requests that one peer may have outstanding for one Raft group while this
+/// node's disk is full.
 const CALLS_PER_GROUP_MAX: usize = 8;
 
 /// Demultiplexes one peer's stream. Dropping it cancels the appends and calls that it started.
@@ -99,14 +100,16 @@ impl Demux {
             return Ok(());
         };
         if self.pending.len() >= self.pending_max {
-            // A connection outlives many Raft groups, so drop the entries of idle ones.
+            // Raft groups come and go while a connection lasts, so forget those that have no
+            // outstanding calls.
             self.pending.retain(|_, calls| Arc::strong_count(calls) > 1);
             self.pending_max = (self.pending.len() * 2).max(PENDING_MIN);
         }
         let pending = Arc::clone(self.pending.entry(group).or_default());
-        // While openraft waits for free space it queues every request, and callers keep timing out
-        // and retrying, so the queue would grow without bound. Don't limit a disk that is merely
-        // slow: there each request renews the leader's lease.
+        // While openraft waits for a full or hanging disk, it queues every request, and callers
+        // keep timing out and retrying. Reject the excess, or the queue would grow without bound.
+        // Don't do this if the disk is merely slow: the requests then still keep the leader in
+        // contact with its quorum.
         let many = Arc::strong_count(&pending) > CALLS_PER_GROUP_MAX + 1;
         if many && self.groups.space() >= DiskSpace::Full && !self.streams.contains_key(&stream) {
             let reason = format!("the replica of {group} is blocked by a full or hanging disk");
@@ -165,8 +168,9 @@ impl Demux {
         Ok(())
     }
 
-    /// Handles a coalesced heartbeat. The response lists the caller's quiesced Raft groups that are
-    /// awake on this node.
+    /// Handles a coalesced heartbeat: one message that covers all quiesced (idle, without their own
+    /// heartbeats) Raft groups that the caller leads. The response lists those that are awake on
+    /// this node.
     fn handle_heartbeat(&self, beat: v1::Beat) -> v1::BeatReply {
         let (heartbeats, list) = (self.groups.heartbeats(), beat.list);
         if beat.groups.is_empty() {

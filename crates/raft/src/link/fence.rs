@@ -81,7 +81,7 @@ impl Fence {
         self.written.borrow().lost.keys().copied().collect()
     }
 
-    /// Fences `nodes` permanently, and waits until that is durable.
+    /// Refuses all Raft traffic with `nodes` from now on, and waits until that decision is on disk.
     pub(crate) async fn add(&self, nodes: &BTreeSet<NodeId>, now: Timestamp) -> io::Result<()> {
         if nodes.is_subset(&self.nodes()) {
             return Ok(());

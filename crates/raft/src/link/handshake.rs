@@ -32,7 +32,7 @@ pub struct PeerIdentity {
     /// Whether the responding broker's cluster has removed the calling broker, or knows that the
     /// caller has since rejoined with a new disk (a later incarnation).
     pub removed: bool,
-    /// The feature levels that the broker supports.
+    /// The range of feature levels (like Kafka's `metadata.version`) that the broker supports.
     pub levels: FeatureLevels,
     /// The feature level of its cluster, or `None` if the broker may not know the current one.
     pub feature_level: Option<FeatureLevel>,
@@ -68,7 +68,8 @@ pub async fn handshake(
         initial_brokers: response.initial_brokers,
         known_brokers: response.known_brokers.into_iter().map(BrokerId).collect(),
         removed: response.removed,
-        // A version that reports neither bound predates feature levels.
+        // A broker that reports no minimum and no maximum level runs a version from before feature
+        // levels existed.
         levels: FeatureLevels {
             min: level(response.feature_level_min).unwrap_or_default(),
             max: level(response.feature_level_max).unwrap_or_default(),

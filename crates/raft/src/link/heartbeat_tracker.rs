@@ -12,8 +12,9 @@ use tidelog_types::NodeId;
 use tidelog_types::sync::RwLockExt;
 use tokio::time::Instant;
 
-/// When each peer last responded to or sent a coalesced heartbeat, and a count of local quiescence
-/// changes.
+/// Tracks when each peer last sent or responded to a coalesced heartbeat (one message for all idle
+/// Raft groups). Also counts how often local replicas have quiesced (stopped their own heartbeats
+/// and timers) or woken.
 #[derive(Debug, Default)]
 pub(crate) struct HeartbeatTracker {
     answered: RwLock<BTreeMap<NodeId, Instant>>,
@@ -33,7 +34,7 @@ struct Heard {
 }
 
 impl HeartbeatTracker {
-    /// Records that a local replica has quiesced or woken.
+    /// Records that a local replica has quiesced (gone idle and stopped its timers) or woken.
     pub(crate) fn record_change(&self) {
         self.change_count.fetch_add(1, Ordering::SeqCst);
     }
@@ -63,7 +64,8 @@ impl HeartbeatTracker {
         all_quiesced: bool,
         change_count: u64,
     ) {
-        // If the count has changed, a Raft group may have woken just after it was checked.
+        // If a local replica has quiesced or woken since the caller's check, `all_quiesced` may
+        // already be wrong, so don't rely on it.
         let quiesced =
             (all_quiesced && self.change_count() == change_count).then_some(change_count);
         let heard = Heard { list, at: Instant::now(), quiesced };

@@ -31,7 +31,8 @@ pub(crate) mod server;
 pub(crate) mod session;
 pub(crate) mod wire;
 
-/// The maximum size of a stream message: the largest entry plus its envelope.
+/// The maximum size of a gRPC message between brokers. It must fit the largest log entry plus the
+/// request's other fields.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The maximum number of requests batched into one stream message.

@@ -47,7 +47,7 @@ const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
 pub(super) type RpcError = RPCError<TypeConfig>;
 
-/// Creates the links of one Raft group.
+/// Creates the clients ([`Link`]) through which one Raft group sends requests to its peers.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     pub(crate) group: RaftGroupId,
@@ -114,7 +114,8 @@ impl Link {
     /// request is the first on its stream.
     pub(super) fn acked(&self, prev: Option<LogPosition>, is_first: bool) -> Option<LogPosition> {
         match self.lane {
-            // openraft sets each heartbeat's previous entry to the last acked entry.
+            // This is a heartbeat, in which openraft sets the previous log position to the last
+            // entry that the follower acked.
             Lane::Control => prev,
             Lane::Appends if is_first => *self.acked.locked(),
             Lane::Appends => None,

@@ -47,7 +47,7 @@ pub(crate) struct Probing {
     pub(crate) every: Duration,
     /// A connected peer is considered dead after this much silence.
     pub(crate) missed: Duration,
-    /// Aligns the probes to all peers, so that they share one wakeup.
+    /// Makes the probes to all peers fire at the same moment, so that the process wakes only once.
     pub(crate) ticker: Ticker,
 }
 
@@ -108,7 +108,8 @@ pub(crate) struct Peer {
 /// node.
 #[derive(Debug)]
 pub(super) struct Sinks {
-    /// Receives every failure. A watch channel could miss one if the peer returns immediately.
+    /// Receives the id of each peer that fails. This is a queue, because a watch channel could miss
+    /// a failure if the peer came back immediately.
     pub(super) deaths: mpsc::UnboundedSender<NodeId>,
     /// Receives the peer's error message if a peer refuses this node because this node was declared
     /// permanently lost.
@@ -127,8 +128,8 @@ struct Observed {
     lost: Option<Instant>,
     /// The peer's last reported wall clock, and when it was received.
     clock: Option<(Timestamp, Instant)>,
-    /// Whether the peer supports coalesced heartbeats. `None` until it reports that on the current
-    /// connection.
+    /// Whether the peer supports coalesced heartbeats (one message for all idle Raft groups).
+    /// `None` until it reports that on the current connection.
     coalesces: Option<bool>,
     low_on_space: bool,
     clock_in_doubt: bool,
@@ -215,7 +216,8 @@ impl Peer {
         loop {
             let Some(address) = addresses.borrow_and_update().clone() else {
                 if *self.status.borrow() == PeerStatus::Live {
-                    // The peer was fenced or removed.
+                    // The peer has no address, because it was declared permanently lost or was
+                    // removed.
                     self.set_status(PeerStatus::Dead);
                 }
                 self.sinks.reachability.set_unreachable(self.node, false);
@@ -228,10 +230,12 @@ impl Peer {
             let address = self.pick_address(address, tries);
             tries += 1;
             match timeout(probing.missed, self.dial(&*connector, &address)).await {
-                // The peer was fenced or moved while we were connecting.
+                // While we were connecting, the peer's address changed or the peer was declared
+                // permanently lost. Drop the connection.
                 Ok(Ok(_)) if addresses.has_changed().unwrap_or(true) => {}
                 Ok(Ok(connection)) => {
-                    // If the connection breaks, try the address that worked first.
+                    // Don't count this attempt, so that the next reconnect starts with the same
+                    // address, which worked.
                     tries -= 1;
                     let began = Instant::now();
                     self.serve(connection, probing, &mut run).await;

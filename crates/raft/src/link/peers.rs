@@ -20,7 +20,8 @@ use super::reachability::Reachability;
 use crate::environment::connector::Connector;
 use crate::throttle::learners::LearnerThrottle;
 
-/// The maximum number of remembered callers that are not in the broker registry.
+/// The maximum number of addresses to remember for nodes that connected to this one but are not
+/// registered brokers.
 const UNREGISTERED_MAX: usize = 1024;
 
 /// How long a peer may take to accept a request to campaign.
@@ -160,12 +161,12 @@ impl Peers {
         }
     }
 
-    /// Returns a node's address, or `None` if it is unknown or fenced.
+    /// Returns a node's address, or `None` if the node is unknown or was declared permanently lost.
     fn address(&self, known: &Known, node: NodeId) -> Option<String> {
         known.addresses.get(&node).filter(|_| !self.fence.is_fenced(node)).cloned()
     }
 
-    /// Closes the connections to fenced nodes.
+    /// Closes the connections to nodes that were declared permanently lost.
     pub(crate) fn disconnect_fenced(&self) {
         let known = self.known.locked();
         for (_, peer) in known.peers.iter().filter(|(node, _)| self.fence.is_fenced(**node)) {
@@ -193,7 +194,8 @@ impl Peers {
         }
     }
 
-    /// Adds the addresses of unregistered callers to the known addresses.
+    /// Adds the addresses of nodes that connected to this one, but are not registered brokers, to
+    /// the known addresses.
     pub(crate) fn connect_to_callers(self: &Arc<Self>) {
         let addresses = {
             let mut known = self.known.locked();
@@ -242,13 +244,14 @@ impl Peers {
         members.filter_map(|(node, peer)| Some((*node, peer.clock()?))).collect()
     }
 
-    /// Returns a counter that changes when [`Peers::clocks`] changes by more than the elapsed time.
+    /// Returns a counter that increases when a peer's clock jumps or the set of brokers changes. A
+    /// cached result of [`Peers::clocks`] is then out of date.
     pub(crate) fn clock_changes(&self) -> u64 {
         self.sinks.clock_changes.load(Ordering::Relaxed)
     }
 
-    /// Returns whether each live peer supports coalesced heartbeats, for those that have reported
-    /// it.
+    /// Returns whether each live peer supports coalesced heartbeats (one message for all idle Raft
+    /// groups). Omits peers that have not reported this yet.
     pub(crate) fn coalescing_support(&self) -> BTreeMap<NodeId, bool> {
         let known = self.known.locked();
         let support =

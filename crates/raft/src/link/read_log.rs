@@ -149,7 +149,8 @@ fn entry_out(entry: log::Entry) -> Result<v1::RaftEntry, log::Error> {
     })
 }
 
-/// Converts a received entry. It is unverified until the log checks its chained checksum.
+/// Converts a received entry. It is not verified here: the log checks it against the sender's
+/// checksum when it is appended.
 fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
     let malformed = || Status::data_loss("the other replica sent a malformed log entry");
     let original = wire::original_in(&entry);

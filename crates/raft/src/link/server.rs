@@ -68,7 +68,7 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<(), String>>;
-    /// Starts an election without waiting for the current leader's lease to expire.
+    /// Starts an election right away, even if the current leader was heard from recently.
     fn campaign(&self) -> BoxFuture<'static, Result<(), String>>;
     /// Installs the checkpoint `start` as a Raft snapshot. `vote` holds the term and node id of the
     /// leader that sent it. Returns this replica's own term and vote.
@@ -85,7 +85,7 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     fn quiesce_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool;
 }
 
-/// The node, as the gRPC service sees it.
+/// The operations that the gRPC service needs from the local Raft node.
 pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// Returns the Raft group's request handler, or `None` if its replica is not open on this node.
     fn handler(&self, group: RaftGroupId) -> Option<Arc<dyn RequestHandler>>;
@@ -103,17 +103,18 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     fn survey(&self, asked: v1::SurveyRequest)
     -> BoxFuture<'_, Result<v1::SurveyResponse, Status>>;
 
-    /// The state of the coalesced heartbeats with other nodes.
+    /// The state of the coalesced heartbeats, each of which covers all idle Raft groups that two
+    /// nodes share.
     fn heartbeats(&self) -> &HeartbeatTracker;
 
     /// This node's peers.
     fn peers(&self) -> &Peers;
 
-    /// This node's own wall clock, uncorrected.
+    /// This node's own wall clock, without any correction for skew from the other brokers' clocks.
     fn clock(&self) -> Timestamp;
 
-    /// Whether this node's clock is far ahead of other brokers' and no majority shows which is
-    /// right.
+    /// Whether this node's clock may be wrong: it is far ahead of some other brokers' clocks, and
+    /// neither side has a majority.
     fn is_clock_suspect(&self) -> bool;
 
     /// Whether the disk is nearly full or hangs, or the metadata replica has failed.
@@ -180,9 +181,10 @@ impl RaftServer {
 
         let run = self.run;
         let mut stopped = self.stopped.clone();
-        // Bounded by the caller's outstanding requests, which get one response each. An append
-        // stream has at most `STREAM_WINDOW` of them. Other calls are small, and a caller that
-        // stops reading stops seeing probe responses and closes the connection.
+        // This channel is bounded in practice, because each outstanding request gets one response.
+        // An append stream has at most `STREAM_WINDOW` requests outstanding, and other responses
+        // are small. If the caller stops reading, its liveness probes time out and it closes the
+        // connection.
         let (responses, receiver) = mpsc::unbounded_channel();
         let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
         tokio::spawn(gather(receiver, messages));
@@ -191,7 +193,7 @@ impl RaftServer {
             loop {
                 let message = tokio::select! {
                     biased;
-                    // The sender is dropped only when the node is.
+                    // This also ends if the node is dropped, because the node owns the sender.
                     _ = stopped.wait_for(|stopped| *stopped) => return,
                     message = incoming.next() => message,
                 };
@@ -210,8 +212,8 @@ impl RaftServer {
         Ok(Box::pin(ReceiverStream::new(outgoing)))
     }
 
-    /// Checks the caller's identity. Rejects a caller that is fenced or that addressed another
-    /// cluster or node.
+    /// Checks the caller's identity. Rejects a caller that was declared permanently lost, or that
+    /// addressed another cluster or node.
     fn admit(&self, hello: Option<&v1::StreamHello>) -> Result<Arc<dyn Host>, Status> {
         let hello = hello.ok_or_else(|| {
             Status::invalid_argument(
@@ -287,7 +289,9 @@ impl RaftService for RaftServer {
         let log = log.ok_or_else(|| Status::unavailable(not_here(group)))?;
         let permit = Arc::clone(&self.log_reads).try_acquire_owned();
         let busy = |_| {
-            Status::resource_exhausted("this broker is serving too many log reads; retry later")
+            Status::resource_exhausted(
+                "this broker is already sending its logs to too many other replicas; retry later",
+            )
         };
         let response =
             read_log::serve(handler, log, groups.executor(), permit.map_err(busy)?, &request);

@@ -31,14 +31,15 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 #[error("connection to the broker was lost")]
 pub(crate) struct ConnectionLost;
 
-/// The recipient of the responses for one stream id.
+/// The caller that waits for the responses with one stream id: either a single request, or one Raft
+/// group's stream of append requests.
 #[derive(Debug)]
 enum Waiter {
     Call(oneshot::Sender<RaftResponse>),
     Stream(mpsc::UnboundedSender<RaftResponse>),
 }
 
-/// One multiplexed stream. Dropping the last handle closes it.
+/// One gRPC stream to a peer, shared by all Raft groups. Dropping the last handle closes it.
 #[derive(Debug)]
 pub(crate) struct Session {
     queue: mpsc::UnboundedSender<Queued>,
@@ -107,7 +108,8 @@ impl Session {
         *self.last_heard.locked()
     }
 
-    /// Completes when the stream has closed. Only the peer's task may wait on this.
+    /// Completes when the stream has closed. Only the task that maintains the connection to the
+    /// peer may wait on this.
     pub(crate) async fn ended(&self) {
         self.ended.notified().await;
     }
@@ -127,7 +129,8 @@ impl Session {
 
     /// Opens an append stream for one Raft group.
     pub(crate) fn stream(self: &Arc<Self>, group: Vec<u8>) -> AppendStream {
-        // Bounded by `STREAM_WINDOW`: the peer sends one response per outstanding request.
+        // This channel never holds more than `STREAM_WINDOW` responses, because the peer sends one
+        // per outstanding request.
         let (responses, receiver) = mpsc::unbounded_channel();
         let stream = self.register(Waiter::Stream(responses));
         let registered = Registered { session: Arc::clone(self), stream };

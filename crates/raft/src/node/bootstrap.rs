@@ -58,7 +58,8 @@ pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Res
         return Ok(());
     }
     let (done, written) = completion::channel();
-    // Fail on a full disk instead of waiting. Our caller blocks other work, and will retry.
+    // Fail on a full disk instead of waiting for space, because other work is waiting for our
+    // caller. The caller will retry.
     log.set_wait_on_full_disk(false);
     log.append(vec![first], done).map_err(io::Error::other)?;
     written.await?;
@@ -74,7 +75,7 @@ pub(super) async fn run_first_election(replica: Replica) {
     // Retry quickly only if the pre-vote failed. When many Raft groups bootstrap at once, responses
     // are slow, and a new attempt would abort an election that is about to succeed.
     campaign(&replica, pauses, || replica.pre_vote_failed()).await;
-    // A busy node may open its replica much later.
+    // Keep campaigning at a slower pace, because a busy voter may open its replica much later.
     campaign_while_leaderless(replica).await;
 }
 

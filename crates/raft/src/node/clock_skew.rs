@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A jump of the local clock by this much invalidates the cached comparison.
 const JUMP_MS: i64 = 60 * 1000;
 
-/// How one clock compares with those of all brokers.
+/// How one broker's clock compares with the clocks of all brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClockStatus {
     /// The clock agrees with most brokers' clocks, or the brokers are evenly split and it is among
@@ -39,7 +39,7 @@ enum ClockStatus {
     /// clocks because a future timestamp would stay in the log permanently, whereas a leader whose
     /// clock is behind just reuses the log's last timestamp.
     Suspect,
-    /// It is far from most clocks. Adding `correction_ms` gives the median clock.
+    /// The clock is far from most brokers' clocks. Adding `correction_ms` to it gives their median.
     Skewed { correction_ms: i64 },
 }
 
@@ -88,7 +88,8 @@ impl AgreedClock {
         self.own.now()
     }
 
-    /// Whether the local clock is far ahead of others and no majority shows which is right.
+    /// Whether the local clock may be wrong: it is far ahead of some other brokers' clocks, and
+    /// neither side has a majority.
     pub(super) fn is_suspect(&self) -> bool {
         self.compare().status == ClockStatus::Suspect
     }

@@ -62,7 +62,7 @@ impl Default for CompactionConfig {
 enum ReplicaProgress {
     /// All of them have.
     Compacted,
-    /// At least one has not.
+    /// At least one replica has not compacted that far yet.
     Lagging,
     /// Some replicas could not be asked.
     Unknown,
@@ -140,7 +140,7 @@ impl Shared {
         let group = partition.group();
         match timeout(REQUEST_TIMEOUT, partition.command(Command::Compact(goal))).await {
             Ok(Ok(())) => debug!(%group, ?goal, "told the replicas how far to compact their logs"),
-            // The next round retries, on this leader or the next.
+            // The next compaction round retries, here or on the partition's next leader.
             Ok(Err(err)) => {
                 debug!(%group, %err, "cannot tell the replicas how far to compact their logs")
             }
@@ -155,7 +155,8 @@ impl Shared {
         if !partition.config().is_settled {
             return ReplicaProgress::Unknown;
         }
-        // Like the followers, the leader may be waiting for an entry to roll its active segment.
+        // Check the leader's own log first. It may be behind too, because it cannot compact its
+        // active segment until the next entry rolls it.
         if partition.replica.log.compacted().to < to {
             return ReplicaProgress::Lagging;
         }
@@ -167,7 +168,8 @@ impl Shared {
         }
         for node in others.into_iter().filter(|node| *node != self.config.node) {
             let peer = self.peers.get(node);
-            // Request an empty range, because we only need the response header.
+            // Request no entries. We only need the response header, which says how far that replica
+            // has compacted.
             let (from, until) = (LogIndex::ZERO, Some(LogIndex::ZERO));
             let asked = LogStream::open(&peer, partition.group(), from, until);
             match timeout(REQUEST_TIMEOUT, asked).await {

@@ -63,7 +63,8 @@ pub(super) async fn monitor_disk(shared: Arc<Shared>) {
         };
         // Keep at most one query outstanding, because each one that hangs blocks a thread.
         match timeout(RESPONSE_TIMEOUT, pending.get_or_insert_with(query)).await {
-            // Keep the previous value. A hanging disk is detected through its writes.
+            // The query timed out, so keep the previous value. A hanging disk is detected by its
+            // stuck writes instead.
             Err(_) => {}
             Ok(Err(_)) => return,
             Ok(Ok(answer)) => {

@@ -1,5 +1,5 @@
-//! Sends coalesced heartbeats: one message to each peer covers all quiesced Raft groups that this
-//! node leads.
+//! Sends coalesced heartbeats: one message to each peer covers all quiesced (idle, without their
+//! own heartbeats) Raft groups that this node leads.
 //!
 //! A heartbeat lists those Raft groups under a list id. As long as no Raft group quiesces or wakes,
 //! later heartbeats repeat only the id, so their cost doesn't depend on the number of Raft groups.
@@ -20,23 +20,26 @@ use crate::replica::Replica;
 use crate::replica::quiescence::idle::QuiesceAfter;
 use crate::replica::quiescence::leader::IdleLeader;
 
-/// The interval between coalesced heartbeats.
+/// The interval between coalesced heartbeats, each of which covers all idle Raft groups that this
+/// node leads and one peer follows.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long to wait for a response before sending the same peer another heartbeat.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Scan all Raft groups every this many heartbeats, even if none has changed. The scan quiesces
-/// idle ones and wakes those that have lost contact with their leader or quorum.
+/// Scan all Raft groups once per this many heartbeats, even if none has changed. The scan quiesces
+/// idle Raft groups (stops their own heartbeats and timers), and wakes quiesced ones that have lost
+/// contact with their leader or quorum.
 const SCAN_EVERY_HEARTBEATS: u32 = 4;
 
 /// The maximum number of consecutive heartbeats that carry only the id of the list of quiesced Raft
 /// groups. The next heartbeat sends the whole list again.
 const REPEATS_MAX: u32 = 19;
 
-/// On a node with this many Raft groups, a newly bootstrapped one quiesces early. Otherwise, when
-/// many are created, the heartbeats of the first would delay the last. With fewer Raft groups,
-/// heartbeats are cheap and a first write is likely to follow soon.
+/// On a node with at least this many Raft groups, a newly created one stops its own heartbeats
+/// (quiesces) after a shorter idle time. Otherwise, when many are created at once, the heartbeats
+/// of the first ones would slow down the creation of the rest. On a node with fewer, heartbeats are
+/// cheap and a first write is likely to follow soon.
 const MANY_GROUPS: usize = 100;
 
 /// How long a newly bootstrapped Raft group must be idle before it quiesces, on a node with at
@@ -56,15 +59,18 @@ struct Sent {
     reply: Option<v1::BeatReply>,
 }
 
-/// Whether each live peer supports coalesced heartbeats.
+/// For each live peer, whether it accepts one coalesced heartbeat in place of those of all idle
+/// Raft groups. Older versions don't.
 type Support = BTreeMap<NodeId, bool>;
 
-/// What this node remembers about the lists of quiesced Raft groups that it last sent to its peers.
+/// Each heartbeat lists the idle (quiesced) Raft groups that it covers. This is what the node
+/// remembers about the lists that it last sent to its peers.
 #[derive(Default)]
 struct Lists {
     /// The id of the current lists. A heartbeat sends only this id while the lists are unchanged.
     list: u64,
-    /// How many times a local replica had quiesced or woken before the lists were built.
+    /// How many times local replicas had quiesced or woken when the lists were built. If the count
+    /// has changed since, the lists are out of date.
     changes: u64,
     support: Support,
     /// For each peer that got a list, whether its last response said that all listed Raft groups
@@ -140,10 +146,12 @@ pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
 
 type Due = Vec<(Arc<Replica>, v1::SleepingGroup)>;
 
-/// The Raft groups that this node leads and that are quiesced or about to be.
+/// The idle Raft groups that this node leads. Each has stopped its own heartbeats (is quiesced), or
+/// has asked its followers to agree to that.
 type Idle = Vec<(RaftGroupId, Arc<Replica>, IdleLeader)>;
 
-/// Quiesces or wakes each Raft group that is due for it, and returns those to list in heartbeats.
+/// Quiesces the Raft groups that have been idle long enough, and wakes those that have lost contact
+/// with their leader or quorum. Returns the Raft groups to list in the next heartbeats.
 fn scan(shared: &Shared, support: &Support) -> Idle {
     let able: BTreeSet<_> =
         support.iter().filter(|(_, says)| **says).map(|(node, _)| *node).collect();

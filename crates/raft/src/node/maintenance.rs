@@ -1,4 +1,4 @@
-//! A node's background maintenance: it cleans logs and flushes the vote journal.
+//! A node's background maintenance: it deletes old log segments and flushes `votes.log`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{Kind, Shared, compaction, recycling};
 
-/// The maximum time that each cleaning step may spend on one Raft group.
+/// The maximum time that each step of the periodic log cleaning, such as applying retention, may
+/// spend on one Raft group.
 const CLEAN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often each log's commit index and last synced index are written to `votes.log`. Between

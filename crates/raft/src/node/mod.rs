@@ -133,10 +133,10 @@ enum Kind {
 }
 
 impl Node {
-    /// Opens the vote journal and starts the node's tasks. The caller then opens each replica.
+    /// Opens `votes.log` and starts the node's tasks. The caller then opens each replica.
     ///
     /// # Errors
-    /// The vote journal is corrupt or belongs to another node.
+    /// `votes.log` is corrupt or belongs to another node.
     pub async fn open(config: NodeConfig, mut env: Environment) -> Result<Self, Error> {
         let ticker = Ticker::from_now();
         let probing = Probing { every: config.probe, missed: config.probe_missed, ticker };

@@ -96,8 +96,8 @@ impl Node {
         let sequencing = tokio::spawn(sequencing.run());
         let (handle, shared) = (replica.clone(), Arc::clone(&self.shared));
         tokio::spawn(async move {
-            // If the sequencer panics, stop the replica too. It must not look healthy while it
-            // cannot write.
+            // If the task that appends the partition's batches panics, stop the replica too. The
+            // replica must not look healthy while it cannot write.
             if let Err(err) = sequencing.await
                 && err.is_panic()
             {
@@ -197,7 +197,8 @@ impl Node {
     ) -> Result<(), Error> {
         let _lock = self.shared.replica_locks.lock(group).await;
         if self.shared.votes.waits_for_space() {
-            // The deletion could not be recorded now, and waiting for that would block other work.
+            // The disk is full, so the deletion cannot be recorded in `votes.log`. Fail instead of
+            // waiting for space, which would block other work.
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         self.close_group(group).await;
@@ -263,7 +264,8 @@ impl Node {
         let hosted = Hosted { replica: Arc::new(replica.clone()), kind };
         let previous = self.shared.groups.write_locked().insert(replica.group, Arc::new(hosted));
         debug_assert!(previous.is_none(), "the replica of {} is open twice", replica.group);
-        // Pause the timers during a bootstrap. A leader is usually elected long before any timeout.
+        // Pause the election and heartbeat timers while the Raft group is being created. A leader
+        // is usually elected long before they would fire.
         replica.quiescence.pause_timers(bootstrap != Bootstrap::Over);
         match bootstrap {
             Bootstrap::Leads => drop(tokio::spawn(bootstrap::run_first_election(replica.clone()))),
@@ -276,8 +278,9 @@ impl Node {
         }
     }
 
-    /// The body of an `async fn` is compiled in the crate that polls it. This box keeps openraft
-    /// from being compiled again in every crate that opens a Raft group.
+    /// Returns a boxed future instead of being an `async fn`, whose body is compiled in each crate
+    /// that polls it. This keeps openraft from being compiled again in every crate that opens a
+    /// Raft group.
     #[inline(never)]
     fn open_group(
         &self,

@@ -26,13 +26,15 @@ pub struct NodeConfig {
     /// The segment size of the metadata and coordinator logs. Each segment starts with a snapshot,
     /// so smaller segments write more snapshots and larger ones replay more commands at startup.
     pub commands_segment_bytes: u64,
-    /// The interval between a leader's heartbeats, which are the main cost when many Raft groups
-    /// are awake. They are only the fallback for failure detection: see `probe`.
+    /// The interval between a leader's Raft heartbeats, which are the main cost when many Raft
+    /// groups are active. Failures are normally detected sooner, by the probes between brokers: see
+    /// `probe`.
     pub heartbeat: Duration,
     /// The minimum election timeout. It is much longer than `probe_missed`, because elections would
     /// only add to a load that is already delaying heartbeats.
     pub election_min: Duration,
-    /// The maximum election timeout, which is also the length of a leader's lease.
+    /// The maximum election timeout. It is also the leader's lease: the time after a leader's last
+    /// message during which its followers reject other candidates.
     pub election_max: Duration,
     /// The interval between liveness probes to each peer.
     pub probe: Duration,

@@ -22,13 +22,13 @@ pub struct Stats {
     pub synced_bytes: u64,
     /// The number of open replicas.
     pub groups: usize,
-    /// The number of open replicas that are quiesced.
+    /// The number of open replicas that are quiesced (idle, without their own heartbeats).
     pub groups_asleep: usize,
-    /// The bytes that the scrubber has read.
+    /// The bytes that the background check for corruption (the scrubber) has read.
     pub scrubbed_bytes: u64,
     /// The number of corruptions found.
     pub damage_found: u64,
-    /// The number of corruptions and whole replicas repaired.
+    /// The number of completed repairs, each of one corruption or of a whole replica.
     pub damage_repaired: u64,
     /// The bytes that compaction has freed.
     pub compacted_bytes: u64,

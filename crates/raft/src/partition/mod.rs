@@ -36,8 +36,8 @@ use crate::store::suspect::Suspect;
 use crate::throttle::background::BackgroundThrottle;
 use crate::throttle::reads::ReadShare;
 
-/// The maximum number of requests queued for a partition's sequencer. Further batches are rejected
-/// as overloaded.
+/// The maximum number of batches that may wait for a partition's leader to append them. Further
+/// batches are rejected as overloaded.
 pub(crate) const QUEUE_REQUESTS_MAX: usize = 1024;
 
 /// A handle to a partition's replica. Clones refer to the same replica.
@@ -45,10 +45,11 @@ pub(crate) const QUEUE_REQUESTS_MAX: usize = 1024;
 pub struct Partition {
     pub(crate) replica: Replica,
     pub(crate) appends: mpsc::Sender<Append>,
-    /// Control requests have their own queue, so that they don't wait behind throttled batches.
+    /// The queue for requests other than appends, such as advancing the log start offset. It is
+    /// separate so that they don't wait behind throttled batches.
     pub(crate) controls: mpsc::Sender<ControlRequest>,
-    /// Used only for notifications, since it may lag. `progress` and the log have the current
-    /// values.
+    /// Signals changes of the readable offset range. Its value may lag, so read the current offsets
+    /// from `progress` and the log instead.
     pub(crate) watermarks: watch::Receiver<Watermarks>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) executor: Arc<dyn Executor>,
@@ -60,7 +61,7 @@ pub struct Partition {
     pub(crate) space: watch::Receiver<DiskSpace>,
     /// The cache budget that all of the node's logs share.
     pub(crate) cache: Arc<CacheBudget>,
-    /// `None` if the read rate is unlimited.
+    /// This partition's share of the node's rate limit for disk reads. `None` if there is no limit.
     pub(crate) reads: Option<Arc<ReadShare>>,
     pub(crate) background: Arc<BackgroundThrottle>,
 }

@@ -28,7 +28,7 @@ impl Partition {
         if self.replica.leadership.borrow().role != Role::Leader {
             return;
         }
-        // If the clock is not trusted, apply only the size limit.
+        // If the clock has jumped ahead, don't delete by age. Apply only the size limit.
         let by = now.unwrap_or(Timestamp(i64::MIN));
         let due = |config: PartitionConfig| {
             let to = log.retention(by, config.retention, config.retention_bytes);
@@ -38,11 +38,12 @@ impl Partition {
             Some(_) => latest.of(self).await.and_then(due),
             None => None,
         };
-        // A trim to offset 0 deletes nothing, but its entry rolls the segment.
+        // If only a roll is needed, ask to advance the log start offset to 0. That deletes nothing,
+        // but appends an entry, which rolls the segment.
         if let Some(to) = to.or((lacks_entry && now.is_some()).then_some(Offset::ZERO))
             && let Err(err) = self.trim(to).await
         {
-            // The next round retries, on this leader or the next.
+            // The next retention check retries, here or on the partition's next leader.
             tracing::debug!(group = %self.replica.group, %err, "cannot apply retention");
         }
     }

@@ -49,8 +49,8 @@ pub(crate) fn track_watermarks(
             tokio::select! {
                 biased;
                 changed = progress.changed() => if changed.is_err() { return },
-                // The local write finishes after the commit only if this disk is slower than the
-                // quorum.
+                // If this disk is slower than the quorum, records are committed before they are
+                // written here. They then become readable when the local write finishes.
                 () = written.notified(), if behind => {}
             }
         }

@@ -21,14 +21,15 @@ use crate::config::{Vote, position};
 /// How often a replica checks whether it has caught up.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The log positions that a replica must regain.
+/// The log positions that a replica must catch up to, because it may have lost entries that it
+/// acked.
 #[derive(Debug)]
 pub(crate) struct CatchUpBarrier(Mutex<Missing>);
 
 #[derive(Clone, Copy, Debug)]
 struct Missing {
-    /// The index of the membership that removed an earlier replica on this node, or 0 if there was
-    /// none.
+    /// If this node had a replica of the Raft group before: the index of the membership change that
+    /// removed it. Otherwise 0.
     removed_at: LogIndex,
     /// The last acked entry, if the disk has lost it.
     lost: Option<LogPosition>,
@@ -79,8 +80,9 @@ impl CatchUpBarrier {
         self.0.locked().allows(log, log.last()).is_ok()
     }
 
-    /// Lowers the position that a candidate's log must reach because this replica discarded a torn
-    /// tail. `None` lifts that restriction.
+    /// Lowers the position that a candidate's log must reach to get this replica's vote. That
+    /// restriction applies after an incomplete write (a torn tail) was cut from this log. `None`
+    /// lifts it.
     pub(super) fn lower_requirement(&self, position: Option<LogPosition>) {
         let mut missing = self.0.locked();
         missing.required = missing.required.min(position);
@@ -103,7 +105,8 @@ impl CatchUpBarrier {
         self.0.locked().check_recreated(log)
     }
 
-    /// Stops waiting for lost entries. For unsafe recovery, where no replica has them.
+    /// Stops waiting for the acked entries that this replica lost. An unsafe recovery calls this,
+    /// because no surviving replica has them.
     pub(super) fn clear(&self) {
         let mut missing = self.0.locked();
         (missing.lost, missing.required) = (None, None);

@@ -53,8 +53,8 @@ const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) struct Failover {
     pub(super) peers: Arc<Peers>,
     opened: Instant,
-    /// When the last append or regular heartbeat arrived. Quiesced replicas also count coalesced
-    /// heartbeats.
+    /// When the last append or regular heartbeat arrived from the leader. The coalesced heartbeats,
+    /// which replace regular ones while a Raft group is idle, are tracked separately.
     heard: Mutex<Option<Instant>>,
     election: Mutex<Election>,
     /// The last term in which this replica, as the leader, began a leadership transfer.
@@ -138,7 +138,7 @@ impl Failover {
     }
 
     /// Whether `leader` appears to have failed. `heartbeat` is the time of its last coalesced
-    /// heartbeat.
+    /// heartbeat, the one message that it sends for all its idle Raft groups.
     fn has_lost(&self, leader: NodeId, heartbeat: Option<Instant>) -> bool {
         let heard = self.heard().max(heartbeat);
         let is_silent = heard.unwrap_or(self.opened).elapsed() >= SILENCE_MAX;
@@ -147,8 +147,9 @@ impl Failover {
 }
 
 impl Replica {
-    /// Whether this replica knows of no working leader. `asker` is the node that asks for votes. If
-    /// the last known leader is `asker`, or this node before a restart, it no longer leads.
+    /// Whether this replica knows of no working leader, when the node `asker` requests its vote.
+    /// The last known leader doesn't count if it is `asker`, which would not campaign if it still
+    /// led, or if it is this node before a restart.
     fn lacks_leader(&self, asker: NodeId) -> bool {
         let now = *self.leadership.borrow();
         let other = now.leader.filter(|leader| *leader != asker && *leader != self.me);

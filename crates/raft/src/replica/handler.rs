@@ -49,7 +49,8 @@ impl RequestHandler for Replica {
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
         let allowed = self.may_vote_for(request.last_log_id.as_ref().map(position));
         let (raft, failover) = (self.raft.clone(), Arc::clone(&self.failover));
-        // If we have lost the leader too, vote without waiting for its lease to expire.
+        // If we also consider the leader failed, treat the request as a leadership transfer.
+        // openraft then votes right away, even if it heard from that leader recently.
         request.leadership_transfer |= self.supports(&request);
         self.quiescence.wake();
         Box::pin(async move {
@@ -81,9 +82,9 @@ impl RequestHandler for Replica {
             return Box::pin(std::future::ready(Ok(response)));
         }
         let allowed = self.may_vote_for(request.last_log_id.as_ref().map(position));
-        // openraft's lease expires while the replica is quiesced, so it would grant the pre-vote
-        // even with a healthy leader. Reject it ourselves. That leader will wake when it sees that
-        // the candidate is awake.
+        // A quiesced (idle) replica gets no regular heartbeats, so openraft would grant the
+        // pre-vote even though the leader is healthy. Reject it ourselves. The leader resumes its
+        // heartbeats when it sees that the candidate is awake.
         let has_leader = self.quiescence.has_leader();
         if supports || !has_leader {
             self.quiescence.wake();

@@ -79,7 +79,8 @@ pub(crate) async fn track_leadership(
         debug_assert!(now.term >= before.term, "the term of {group} moved back");
         if now != before {
             sender.send_replace(now);
-            // A change of leader needs the timers running.
+            // After a change of term, leader or role, wake the replica if it was idle, so that its
+            // election and heartbeat timers run.
             if (now.term, now.leader, now.role) != (before.term, before.leader, before.role) {
                 quiescence.touch();
                 quiescence.wake();
@@ -106,8 +107,9 @@ pub(crate) async fn track_leadership(
             changed = server.changed() => if changed.is_err() { break },
             // A new leader becomes ready when it has applied its first entry.
             changed = progress.changed(), if leads && !now.ready => if changed.is_err() { break },
-            // Poll, because quorum acks update the metrics without a notification. A quiesced
-            // leader needn't poll: it is woken if its coalesced heartbeats go unanswered.
+            // Poll, because openraft sends no notification when a quorum acks. A quiesced (idle)
+            // leader needn't poll: it is woken if its followers stop responding to the node's
+            // coalesced heartbeats.
             () = sleep(if now.ready || since.elapsed() > QUORUM_SILENCE_MAX { QUORUM_CHECK } else { READY_CHECK }),
                 if leads && quiescence.is_awake() => {}
             () = sleep(check_every), if quiescence.timers_paused() => quiescence.check_leader_contact(),
@@ -117,7 +119,8 @@ pub(crate) async fn track_leadership(
     }
     let was_leader = sender.borrow().role == Role::Leader;
     sender.send_modify(|now| *now = Leadership { term: now.term, ..Leadership::default() });
-    // A stopped replica must not send or confirm coalesced heartbeats.
+    // Leave the quiesced state, so that the node's heartbeats for idle Raft groups no longer report
+    // this stopped replica as healthy.
     quiescence.wake();
     // openraft's final state is visible only after it has closed the channel.
     while server.changed().await.is_ok() {}

@@ -74,7 +74,7 @@ pub(crate) struct Replica {
     /// Restricts elections until the log has regained the entries that it once acked.
     barrier: Arc<CatchUpBarrier>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// Whether the replica is quiesced.
+    /// Whether the replica is quiesced (idle, with its heartbeats and timers stopped).
     pub(crate) quiescence: Arc<Quiescence>,
     pub(crate) rejections: Arc<PreVoteRejections>,
     /// The state of the node's disk.

@@ -83,7 +83,8 @@ enum Next {
 }
 
 impl Next {
-    /// The future voters that still lag. Replication to them is throttled.
+    /// The learners that are to become voters but have not caught up yet. Replication to them is
+    /// throttled.
     fn learners(&self, target: &Target) -> BTreeSet<NodeId> {
         match self {
             Self::Learn(nodes) => nodes.intersection(&target.voters).copied().collect(),

@@ -1,4 +1,4 @@
-//! Elections after recovery has discarded a torn tail.
+//! Elections after recovery has discarded a torn tail: an incomplete write at the end of the log.
 //!
 //! Raft assumes that a replica never forgets an entry that it acked. Recovery can break this
 //! assumption, because a corrupted last write looks like an interrupted one. If the replica then
@@ -123,8 +123,8 @@ impl Replica {
         }
     }
 
-    /// The voters: two sets during a membership change. Asks Raft, because its metrics are empty
-    /// just after the start.
+    /// Returns the voters: one set, or two during a membership change. It queries openraft
+    /// directly, because openraft's metrics are still empty just after startup.
     async fn voter_configs(&self) -> Option<Vec<BTreeSet<NodeId>>> {
         let configs = self.raft.with_raft_state(|state| {
             state.membership_state.effective().membership().get_joint_config().clone()

@@ -73,10 +73,10 @@ pub(crate) struct Applier {
 /// The location of the current snapshot.
 #[derive(Clone, Debug)]
 enum Current {
-    /// The checkpoint of the segment that starts at this index.
+    /// The snapshot is the checkpoint file of the segment that starts at this index.
     Segment(LogIndex),
-    /// A checkpoint from the leader. No local segment starts there, because the log already had its
-    /// last entry.
+    /// The snapshot came from the leader and is held in memory. Our log already had the last entry
+    /// that it covers, so the log was kept, and no local segment starts at the snapshot.
     Installed(Checkpoint),
 }
 
@@ -138,7 +138,7 @@ impl Applier {
             debug_assert_eq!(header.position, at, "the header belongs to another entry");
             debug_assert!(
                 header.next_offset() >= self.frontier.next_offset,
-                "offsets moved back at {at}"
+                "the next offset of the log decreased at entry {at}"
             );
             self.frontier = header.log_tail();
         }
@@ -325,7 +325,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         // This should not happen: cleaning triggers a snapshot only if a checkpoint exists, and a
         // follower needs one only after a purge.
-        let missing = || io::Error::other("the log has no checkpoint yet");
+        let missing =
+            || io::Error::other("cannot build a snapshot: the log has no snapshot file yet");
         failpoint!("replica", "snapshot", Before);
         let start = self.start.take().ok_or_else(missing)??.ok_or_else(missing)?;
         *self.snapshot.locked() = Some(Current::Segment(start.index));

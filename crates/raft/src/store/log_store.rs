@@ -1,4 +1,4 @@
-//! Implements openraft's log storage on one Raft group's log and the node's vote journal.
+//! Implements openraft's log storage on top of one Raft group's log and the node's `votes.log`.
 
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, OnceLock};
@@ -187,7 +187,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             entries
                 .windows(2)
                 .all(|pair| pair[1].position().index == pair[0].position().index.next()),
-            "the entries of {wanted:?} are not contiguous"
+            "the log entries read for the range {wanted:?} have a gap"
         );
         Ok(entries)
     }
@@ -256,14 +256,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (Some(last), Some(saved)) = (last, saved.filter(|saved| Some(*saved) > start)) else {
             return Ok(start.map(log_id));
         };
-        // Within one term, every entry before a committed one is committed too.
+        // If the log ends before the saved commit position but in the same term, its last entry
+        // precedes a committed entry, so it is committed too.
         let commit = if saved.term == last.term { saved.min(last) } else { saved };
         let log = Arc::clone(&self.log);
         let at = executor::run(&*self.executor, move || log.position_of(commit.index))
             .await?
             .map_err(|err| self.storage_error(err))?;
-        // A power loss may have erased that entry, and a different entry at the same index may be
-        // uncommitted.
+        // Use the commit position only if the log has that entry with the same term. A power loss
+        // may have erased it, and a different entry at the same index may be uncommitted.
         Ok(at.filter(|at| *at == commit).max(start).map(log_id))
     }
 

@@ -1,6 +1,6 @@
 //! A Raft group's storage, as openraft sees it.
 //!
-//! [`log_store`] stores entries in the Raft group's log and votes in the node's vote journal.
+//! [`log_store`] stores entries in the Raft group's log and votes in the node's `votes.log`.
 //! [`applier`] applies committed entries to one of the three [`machines`], and uses the log's
 //! checkpoints as snapshots.
 //!

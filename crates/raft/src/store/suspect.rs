@@ -1,4 +1,5 @@
-//! Reports corruption that a reader found to the scrubber.
+//! When a read finds corruption, reports it to the scrubber, the task that verifies and repairs
+//! logs.
 
 use tidelog_log as log;
 use tidelog_types::{LogIndex, RaftGroupId};
@@ -20,7 +21,8 @@ impl Suspect {
         }
         let first = path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
         if let Some(segment) = first.map(LogIndex) {
-            // If the queue is full or the node is stopping, the next pass finds the corruption.
+            // If the queue is full or the node is stopping, drop the report. The scrubber's next
+            // periodic pass finds the corruption anyway.
             let _ = suspects.try_send(Self { group, segment });
         }
     }

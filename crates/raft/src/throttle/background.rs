@@ -19,7 +19,7 @@ use super::Throttle;
 /// throughput.
 const FOREGROUND_BYTES: usize = 32 * 1024;
 
-/// How long background work stays throttled after a foreground write.
+/// How long bulk reads and writes stay throttled after a small, latency-sensitive write.
 const EXPECTED_FOR: Duration = Duration::from_secs(1);
 
 /// The maximum size of a throttled read. Smaller reads load the same entry several times, because
@@ -61,7 +61,8 @@ pub(crate) struct BackgroundThrottle {
     /// The last two partitions that had a foreground write, newest first, with the time of the
     /// write.
     foreground: Mutex<[Option<(RaftGroupId, Instant)>; 2]>,
-    /// Refills at `read_percent` tokens per second. A second of reading costs `100 - read_percent`
+    /// A token bucket that limits the time spent on consumers' disk reads. It refills at
+    /// `read_percent` tokens per second, and each second of reading costs `100 - read_percent`
     /// tokens. `None` if reads are not limited.
     read_time: Option<Throttle>,
 }
@@ -102,7 +103,7 @@ impl BackgroundThrottle {
     /// a waiting reader holds no resources, and a reader that gives up has used none.
     pub(crate) fn charge(&self, reader: &mut ReadPause, read: FileRead) {
         let FileRead { began, took, from, next, readable } = read;
-        // A reader that has caught up is not background work.
+        // Don't throttle a reader that has caught up with the end of the partition.
         let Some(throttle) = self.read_throttle().filter(|_| next < readable) else {
             reader.0 = None;
             return;

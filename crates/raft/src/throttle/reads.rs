@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use super::Throttle;
 
-/// One disk read may return at most the per-second rate limit divided by this number. With a lower
-/// number, fsyncs wait behind larger reads. With a higher one, the pauses between reads are too
-/// short for the timers.
+/// The per-second rate limit is split into at least this many disk reads, which caps the size of
+/// each. With fewer, larger reads, fsyncs wait longer behind them. With more, the pauses between
+/// reads are shorter than the timers' resolution.
 const READS_A_SECOND: u64 = 100;
 
 /// One partition's share of the node's rate limit for consumer reads from disk.

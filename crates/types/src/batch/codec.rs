@@ -103,9 +103,9 @@ impl Codec {
     pub(super) const fn ratio_max(self) -> u64 {
         match self {
             Self::None => 1,
-            // Each additional byte extends a match by up to 255 bytes.
+            // In LZ4, one more input byte can make a repeated sequence up to 255 bytes longer.
             Self::Lz4 => 255,
-            // A block of one repeated byte takes 4 bytes and stands for up to 128 KiB.
+            // In zstd, a block that repeats one byte takes 4 bytes and expands to up to 128 KiB.
             Self::Zstd => 1 << 15,
             // DEFLATE encodes a match of 258 bytes in 2 bits, Snappy a match of 64 bytes in 3
             // bytes.

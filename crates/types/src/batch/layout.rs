@@ -5,7 +5,8 @@ use super::BatchError;
 /// The size of the batch header, which precedes the records.
 pub const HEADER_BYTES: usize = 61;
 
-/// The first byte that the batch CRC covers. On disk, the earlier bytes need another checksum.
+/// The position of the first byte that the batch CRC covers. The log protects the bytes before it
+/// with a checksum of its own.
 pub const CRC_FROM: usize = 21;
 
 /// The size of the batch prefix that a leader rewrites: base offset, length and leader epoch.

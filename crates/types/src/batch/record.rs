@@ -200,12 +200,13 @@ impl Walk {
         Some(span.map_err(|reason| BatchError::Record { index, reason }))
     }
 
-    /// Where the next record begins in the block.
+    /// The byte position of the next record within the batch's uncompressed records.
     pub(super) const fn at(&self) -> usize {
         self.at
     }
 
-    /// An upper bound on the number of remaining items, including a final error.
+    /// An upper bound on how many more results parsing can yield: the remaining records, plus one
+    /// error.
     pub(super) fn left(&self) -> usize {
         if self.ended { 0 } else { (self.records - self.index) as usize + 1 }
     }

@@ -12,7 +12,8 @@ use tidelog_types::sync::MutexExt;
 use super::table::{HandleId, Table};
 use crate::disk::{Disk, File, Open};
 
-/// How many open files are examined for an idle, synced one before any unused one is closed.
+/// To free a descriptor, up to this many open files are checked for one that is synced and was not
+/// used recently. If there is none, any file with no operation in progress is closed.
 const SEARCH_MAX: usize = 64;
 
 /// The state that all handles of one [`BoundedDisk`](super::BoundedDisk) share.
@@ -27,7 +28,8 @@ pub(super) struct Pool {
 /// Which files may be closed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Victim {
-    /// Synced, and not used since the last search passed it (the CLOCK algorithm).
+    /// A file that is synced and has not been used since the previous search for a file to close
+    /// checked it (the CLOCK algorithm).
     Idle,
     /// Any file with no operation in progress.
     Unused,
@@ -62,7 +64,7 @@ impl Pool {
 }
 
 impl fmt::Debug for Pool {
-    /// Leaves out the table, which lists every handle.
+    /// Omits the table of handles, which would make the output very long.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pool").field("open_files_max", &self.open_files_max).finish_non_exhaustive()
     }
@@ -84,9 +86,9 @@ struct State {
     recently_used: bool,
     /// Completed writes and truncations, including failed ones.
     writes: u64,
-    /// How many of them a successful sync has covered.
+    /// How many of the `writes` a successful sync has covered.
     writes_synced: u64,
-    /// Why the sync before a close failed.
+    /// The error of the sync that ran before the descriptor was closed, if that sync failed.
     sync_failure: Option<io::Error>,
 }
 
@@ -113,7 +115,7 @@ impl Handle {
         Ok(Arc::clone(state.file.insert(file)))
     }
 
-    /// The file for a sync, and the number of writes completed so far.
+    /// Returns the file to sync, and the number of completed writes that the sync will cover.
     fn file_to_sync(self: &Arc<Self>, pool: &Pool) -> io::Result<(Arc<dyn File>, u64)> {
         let mut state = self.state.locked();
         if let Some(failure) = &state.sync_failure {
@@ -222,7 +224,7 @@ impl File for BoundedFile {
     }
 
     fn uncache(&self, range: Range<u64>) {
-        // A hint is not worth reopening the file.
+        // Dropping cached pages is only a hint to the kernel, so don't reopen a closed file for it.
         let file = self.handle.state.locked().file.clone();
         if let Some(file) = file {
             file.uncache(range);

@@ -25,10 +25,10 @@ pub(super) struct Table {
 struct Entries {
     /// Every live handle. The path is `None` once the file has been removed or replaced.
     paths: BTreeMap<HandleId, Option<PathBuf>>,
-    /// Paths sort by component, so the files of a directory are adjacent.
+    /// The handles, sorted by path. The files of one directory are therefore adjacent.
     by_path: BTreeMap<(PathBuf, HandleId), Arc<Handle>>,
     open: BTreeMap<HandleId, Arc<Handle>>,
-    /// Where the search for a file to close continues.
+    /// The handle at which the round-robin search for a file to close continues.
     clock_hand: HandleId,
     /// The paths of renames and removals in progress.
     changing: Vec<PathBuf>,
@@ -55,7 +55,8 @@ impl Table {
 
     pub(super) fn opened(&self, handle: &Arc<Handle>) {
         let mut entries = self.entries.locked();
-        // A rename may reopen a handle that its owner has just dropped.
+        // A rename opens the files that it affects, and a file's owner may have dropped its handle
+        // meanwhile. Don't add such a handle back to the table.
         if entries.paths.contains_key(&handle.id) {
             entries.open.insert(handle.id, Arc::clone(handle));
         }
@@ -88,7 +89,8 @@ impl Table {
         affected.map(|(_, handle)| Arc::clone(handle)).collect()
     }
 
-    /// Ends a change. Only the handles of a successful rename's source keep a path.
+    /// Ends a rename or removal. After a successful rename, the handles under `from` get their new
+    /// paths. All other affected handles lose their path, so they can no longer be reopened.
     pub(super) fn end_change(&self, from: &Path, to: Option<&Path>, succeeded: bool) {
         let mut entries = self.entries.locked();
         let moved = entries.clear_paths_below(from);

@@ -33,7 +33,8 @@ const SEARCH_BYTES: usize = 1024 * 1024;
 /// The file that stores the operating system's boot id from the node's last run.
 const BOOT_FILE: &str = "node.boot";
 
-/// The contents of that file after a clean shutdown that left nothing unsynced.
+/// What the boot id file holds instead of a boot id after a clean shutdown that left nothing
+/// unsynced.
 const STOPPED: &[u8] = b"stopped";
 
 /// The open logs of replicas that are offline while they catch up. Peers may query and read them.
@@ -256,7 +257,8 @@ impl Node {
         let copied = match self.append_all(log, first, reading).await {
             Ok(copied) => copied,
             Err(err) => {
-                // The log may have been set aside because it diverged, so don't keep it open.
+                // If the log diverged from the other replica's, its files were just discarded, so
+                // don't keep it open.
                 self.close_catch_up_log(group).await?;
                 return Err(err);
             }

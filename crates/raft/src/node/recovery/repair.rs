@@ -108,8 +108,8 @@ impl Node {
             };
             self.follow_vote(group, reading.vote.as_ref()).await?;
             let start = match (reading.start.take(), salvaged) {
-                // The leader has purged everything before its checkpoint, so we don't need those
-                // entries either.
+                // The leader sent a snapshot, because it has deleted the entries before it. We
+                // don't need those entries either, so start from the snapshot.
                 (Some(start), _) => Some(start),
                 (None, Salvaged::Nothing) => None,
                 (None, Salvaged::Prefix(log)) => return self.fill(&log, reading, voters).await,
@@ -220,7 +220,8 @@ impl Node {
         }
         let end = log.log_tail().next_index();
         if end > reading.end {
-            // The extra entries came from an earlier leader and were never committed.
+            // Our log is longer than the leader's. The extra entries came from an earlier leader
+            // and were never committed.
             self.discard(log).await?;
             let reason =
                 format!("the local log ends at {end}, but the leader's ends at {}", reading.end);

@@ -66,7 +66,8 @@ pub struct ScrubReport {
     pub mended: Vec<String>,
     /// The corruption that quarantines the replica until it is repaired, one line each.
     pub stepped_out: Vec<String>,
-    /// The corruption that could not be repaired yet, one line each. The scrubber keeps retrying.
+    /// The corruption that could not be repaired yet, one line each. The node keeps retrying these
+    /// repairs.
     pub left: Vec<String>,
 }
 
@@ -209,8 +210,8 @@ impl Node {
         self.shared.scrubber.quarantine_queue.locked().take()
     }
 
-    /// Scrubs the vote journal and a whole log now, at `rate` bytes per second, and repairs any
-    /// corruption. Returns `None` if the replica is not open.
+    /// Checks `votes.log` and a whole log for corruption now, reading `rate` bytes per second, and
+    /// repairs what it finds. Returns `None` if the replica is not open.
     pub async fn scrub(&self, group: RaftGroupId, rate: u64) -> Option<ScrubReport> {
         let log = self.shared.log_of(group)?;
         let mut report = ScrubReport::default();
@@ -221,7 +222,7 @@ impl Node {
 }
 
 impl Shared {
-    /// Verifies the vote journal, and rewrites it from memory if it is corrupt.
+    /// Verifies `votes.log`, and rewrites it from memory if it is corrupt.
     async fn scrub_votes(&self, report: &mut ScrubReport) {
         let votes = Arc::clone(&self.votes);
         let scrubbed = self.blocking(move || votes.scrub()).await;
@@ -234,8 +235,8 @@ impl Shared {
                 report.mended.push(damage);
             }
             Err(err) => {
-                error!(%err, "cannot verify or rewrite the vote journal");
-                report.left.push(format!("cannot verify or rewrite the vote journal: {err}"));
+                error!(%err, "cannot verify or rewrite the file of Raft votes");
+                report.left.push(format!("cannot verify or rewrite the file of Raft votes: {err}"));
             }
         }
     }

@@ -177,8 +177,8 @@ impl Node {
         if !members.is_empty() && replica.has_majority(&lost) {
             return Err(RecoverError("the Raft group still has a quorum".to_owned()));
         }
-        // The local term may have advanced since the caller collected the replicas' terms for
-        // `above`.
+        // The caller computed `above` from the replicas' terms earlier. Read the local term again,
+        // because it may have advanced since.
         let (term, last) = replica.recovery_base().await.map_err(RecoverError)?;
         let term = Term(term.0.max(above.0) + TERMS_AHEAD);
         let index = last.map_or(LogIndex::ZERO, |last| last.index.next());

@@ -70,7 +70,7 @@ pub(crate) struct SequencerTask {
     leadership: watch::Receiver<Leadership>,
     sequencer: Option<Sequencer>,
     steady_clock: SteadyClock,
-    /// The batches that were accepted for the next entry.
+    /// The batches that were accepted and will be proposed together as the next Raft entry.
     open: Open,
     in_flight: FuturesUnordered<Settled>,
     bytes_in_flight: usize,
@@ -126,7 +126,8 @@ impl SequencerTask {
         loop {
             let state = self.sequencer.as_ref().map(Sequencer::state);
             let takes = match state {
-                // Without a sequencer, requests are rejected immediately.
+                // This replica is not serving as the leader. Still take requests from the queue, so
+                // that they are rejected right away.
                 None | Some(State::Ended) => true,
                 Some(State::Running) => self.in_flight.len() < ENTRIES_IN_FLIGHT_MAX,
                 Some(State::Draining | State::Drained) => false,
@@ -146,7 +147,7 @@ impl SequencerTask {
                     self.bytes_in_flight -= bytes;
                     assert!(
                         !self.in_flight.is_empty() || self.bytes_in_flight == 0,
-                        "bytes are in flight without an entry"
+                        "the count of bytes in flight must be 0 when no entry is in flight"
                     );
                     self.settle(ordinal, settlement);
                 }
@@ -209,7 +210,8 @@ impl SequencerTask {
             let answers = sequencer.end();
             self.answer(answers);
         }
-        // The ended sequencer cannot process further outcomes, so report them as unknown.
+        // This leader will no longer learn whether its entries in flight commit, so tell their
+        // callers that the outcome is unknown.
         (self.in_flight, self.bytes_in_flight) = (FuturesUnordered::new(), 0);
         for (reply, _) in std::mem::take(&mut self.waiting).into_values().flatten() {
             reply.send(Err(ProposeError::Unknown));

@@ -1,4 +1,5 @@
-//! The requests to a partition's sequencer task, and their results.
+//! The requests to a partition's sequencer, the task that turns batches into Raft entries, and
+//! their results.
 
 use std::fmt;
 
@@ -29,7 +30,7 @@ pub enum ProposeError {
         /// The current leader, if known.
         hint: Option<NodeId>,
     },
-    /// The sequencer rejected the batch. Nothing was written.
+    /// The leader's checks rejected the batch. Nothing was written.
     #[error("{0}")]
     Rejected(ErrorCode),
     /// Nothing was written. A retry may succeed shortly.
@@ -87,7 +88,8 @@ pub(crate) struct Append {
     pub(crate) reply: Reply,
 }
 
-/// A control request. It has priority over queued batches.
+/// A request other than an append, such as a command to replicate. It has priority over queued
+/// batches.
 #[derive(Debug)]
 pub(crate) enum ControlRequest {
     /// Replicates a command.

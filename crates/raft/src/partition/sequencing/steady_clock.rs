@@ -7,15 +7,16 @@ use tidelog_state::partition::PRODUCER_KEPT_MS_MIN;
 use tidelog_types::Timestamp;
 use tokio::time::Instant;
 
-/// If a clock that has already jumped ahead gains more than this on top, that counts as a new jump.
-/// A smaller gain is treated as drift.
+/// If the wall clock has already jumped ahead and then gains more than this many additional
+/// milliseconds, that counts as a new jump. A smaller gain is treated as drift.
 const JUMP_MS_MIN: i64 = 1_000;
 
 /// Follows the wall clock, but accepts a forward jump only after it has lasted for the minimum
 /// producer retention time. Producers that were idle before the jump may be expired by then.
 #[derive(Debug, Default)]
 pub(super) struct SteadyClock {
-    /// The reference reading. All readings are compared with it, so that rounding errors don't
+    /// The wall-clock reading from which the expected time is extrapolated. Every new reading is
+    /// compared with this one instead of the previous one, so that rounding errors don't
     /// accumulate.
     since: Option<Reading>,
     /// The first reading after the latest jump.

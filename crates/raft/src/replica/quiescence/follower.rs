@@ -1,4 +1,6 @@
-//! The follower's side of quiescence: it stays quiesced while coalesced heartbeats arrive.
+//! The follower's side of quiescence, in which an idle Raft group stops its heartbeats and timers.
+//! The follower stays quiesced as long as the leader's node keeps sending coalesced heartbeats,
+//! each of which covers all its idle Raft groups.
 
 use tidelog_types::{NodeId, Term};
 use tokio::time::Instant;

@@ -1,5 +1,6 @@
-//! Decides when a replica may quiesce, and renews a leader's lease when it wakes. See
-//! [`Quiescence`](super::Quiescence).
+//! Decides when an idle replica may quiesce, that is, stop its heartbeats and timers. Also renews a
+//! leader's lease when it wakes: openraft accepts writes only if a quorum has responded recently.
+//! See [`Quiescence`](super::Quiescence).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +17,12 @@ use crate::replica::Replica;
 use crate::replica::leadership::Role;
 use crate::replica::metrics::latest;
 
-/// A leader offers to quiesce only if every member has responded within this time.
+/// A leader proposes to stop its idle Raft group's heartbeats only if every member has responded
+/// within this time.
 const HEARD_MAX: Duration = Duration::from_secs(1);
 
-/// How long a leader that woke waits for a quorum to renew its lease.
+/// How long a leader that resumes after being idle waits for a quorum to respond to its heartbeats,
+/// which renews its lease.
 const LEASE_RENEWAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The last index of a newly bootstrapped Raft group. Index 0 is the initial membership, and index
@@ -46,7 +49,7 @@ impl Replica {
     /// proposals until then. Call this before any leader operation.
     pub(crate) async fn wake_leader(&self) {
         self.quiescence.touch();
-        // A follower can stay quiesced, because openraft rejects the operation anyway.
+        // Only a leader needs to wake. On a follower, openraft rejects the operation anyway.
         if self.quiescence.is_active() || self.leadership.borrow().role != Role::Leader {
             return;
         }

@@ -1,4 +1,5 @@
-//! The leader's side of quiescence: it offers to quiesce and tracks its quorum.
+//! The leader's side of quiescence, in which an idle Raft group stops its heartbeats and timers.
+//! The leader asks its followers to quiesce, and then tracks whether a quorum still responds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,7 +47,7 @@ impl Quiescence {
     pub(crate) fn offer(&self, state: IdleLeader) {
         debug_assert!(
             state.voters.iter().all(|voter| state.others.contains(voter)),
-            "every voter must agree to quiesce"
+            "every voter must be asked before an idle leader stops its heartbeats"
         );
         self.change(|phase| {
             if !matches!(phase, Phase::Awake { lease_renewed: true, .. }) {
@@ -80,7 +81,8 @@ impl Quiescence {
         });
     }
 
-    /// Returns when a quorum last confirmed this leader through coalesced heartbeats, if it did.
+    /// Returns when a quorum last responded to the coalesced heartbeats that cover this idle Raft
+    /// group, or `None` if it has not.
     pub(crate) fn confirmed(&self) -> Option<Instant> {
         match &*self.phase.borrow() {
             Phase::Awake { confirmed, .. } => *confirmed,
@@ -89,8 +91,8 @@ impl Quiescence {
         }
     }
 
-    /// Returns the time since each member last responded to a quiesced leader. Returns `None` in
-    /// other phases, where openraft's metrics apply.
+    /// On a quiesced leader, returns the time since each member last responded. Otherwise returns
+    /// `None`, and the caller should take these times from openraft's metrics.
     pub(crate) fn silent(&self) -> Option<BTreeMap<NodeId, Duration>> {
         let others = match &*self.phase.borrow() {
             Phase::Leading { state } => Arc::clone(&state.others),

@@ -37,8 +37,8 @@ use tokio::time::Instant;
 use self::leader::{IdleLeader, OFFER_TIMEOUT};
 use crate::link::heartbeat_tracker::HeartbeatTracker;
 
-/// A quiesced leader wakes if its quorum has not responded for this long. It is shorter than the
-/// silence after which a leader stops serving.
+/// A quiesced (idle) leader resumes its regular heartbeats if its quorum has not responded for this
+/// long. This must happen before the leader stops serving clients, after 2 s without a quorum.
 const CONFIRMED_MAX: Duration = Duration::from_millis(1_500);
 
 /// A quiesced follower wakes if its leader has been silent for this long.
@@ -50,11 +50,12 @@ pub(crate) enum Phase {
     Awake {
         /// Whether the timers are paused because the leader was heard recently.
         timers_paused: bool,
-        /// Whether a leader has renewed its lease since it woke.
+        /// On a leader: whether a quorum has responded to its heartbeats since it woke. That renews
+        /// its lease, without which openraft rejects writes.
         lease_renewed: bool,
-        /// For a leader that woke: when a quorum last confirmed it.
+        /// On a leader that was quiesced: when a quorum last responded to its coalesced heartbeats.
         confirmed: Option<Instant>,
-        /// For a follower that woke: when it last heard its leader.
+        /// On a follower that was quiesced: when the leader's last coalesced heartbeat arrived.
         followed: Option<Instant>,
     },
     /// The leader has offered to quiesce, and the members in `open` have not agreed yet.
@@ -87,7 +88,8 @@ pub(crate) struct Quiescence {
     leader_heard: AtomicBool,
     /// Whether this replica has ever offered to quiesce.
     offered: AtomicBool,
-    /// Held by the task that renews the lease of a leader that woke.
+    /// Held while a leader that has just woken contacts its quorum to renew its lease, so that only
+    /// one task does that at a time.
     pub(crate) lease_renewal: Mutex<()>,
 }
 

@@ -1,4 +1,5 @@
-//! Pauses an awake replica's timers while it hears its leader or waits for the disk.
+//! Pauses the election and heartbeat timers of an active replica while it is receiving messages
+//! from its leader or waiting for the disk.
 
 use std::sync::atomic::Ordering;
 
@@ -34,8 +35,9 @@ impl Quiescence {
         });
     }
 
-    /// Stops the timers while openraft `waits` for the disk. It queues every tick while it is
-    /// blocked, and deadlocks once 65,536 are queued.
+    /// Stops the timers while openraft is blocked on the disk (`waits` is true), and restores them
+    /// afterwards. A blocked openraft queues every timer tick, and deadlocks once 65,536 are
+    /// queued.
     pub(crate) fn wait_for_disk(&self, waits: bool) {
         self.phase.send_if_modified(|phase| {
             self.waits.store(waits, Ordering::Relaxed);

@@ -36,12 +36,14 @@ pub(super) fn compress(records: &[u8]) -> io::Result<Vec<u8>> {
 
 pub(super) fn decompress(block: &[u8], output: &mut Output) -> io::Result<()> {
     let Ok(frames) = frames(block) else {
-        // Logs may hold batches that were never validated: read what the decoder can read.
+        // The framing is invalid, but older versions stored batches without validating them. Return
+        // whatever the library's decoder can read.
         return output.read_from(FrameDecoder::new(block));
     };
     for frame in frames {
         let mut decoder = FrameDecoder::new(frame);
-        // The decoder also reports the end of its input after an empty block.
+        // The decoder stops at an empty block as if the frame had ended, so keep reading until its
+        // input is used up.
         while !decoder.get_ref().is_empty() {
             output.read_from(&mut decoder)?;
         }
@@ -55,7 +57,9 @@ pub(super) fn frames(block: &[u8]) -> io::Result<Vec<&[u8]>> {
     let mut rest = block;
     while !rest.is_empty() {
         if frames.len() == FRAMES_MAX {
-            return Err(io::Error::other(format!("more than {FRAMES_MAX} frames")));
+            return Err(io::Error::other(format!(
+                "the batch has more than {FRAMES_MAX} LZ4 frames"
+            )));
         }
         let frame = first_frame(rest);
         let frame = frame.ok_or_else(|| io::Error::other("not a complete LZ4 frame"))?;
