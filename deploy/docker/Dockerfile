@@ -16,14 +16,16 @@ LABEL org.opencontainers.image.title="tidelog" \
 USER 10001:10001
 
 # The broker listens on all interfaces, so the caller must set TIDELOG_LISTENER_CLIENT_ADVERTISED
-# and TIDELOG_LISTENER_HTTP_ADVERTISED.
+# and TIDELOG_LISTENER_HTTP_ADVERTISED. The Kafka listener is off until the caller sets
+# TIDELOG_LISTENER_KAFKA_BIND: a wildcard default would stop every broker that lacks
+# TIDELOG_LISTENER_KAFKA_ADVERTISED from starting.
 ENV TIDELOG_DATA_DIR=/var/lib/tidelog \
     TIDELOG_LISTENER_CLIENT_BIND=0.0.0.0:7071 \
     TIDELOG_LISTENER_INTERNAL_BIND=0.0.0.0:7171 \
     TIDELOG_LISTENER_HTTP_BIND=0.0.0.0:8071
 
-# The client, internal and HTTP listeners.
-EXPOSE 7071 7171 8071
+# The client, internal, HTTP and Kafka listeners.
+EXPOSE 7071 7171 8071 9092
 VOLUME /var/lib/tidelog
 
 # The broker takes up to 10 s (--stop-timeout) to transfer its leaderships. Give `docker stop` a

@@ -13,6 +13,7 @@ spec:
     app.kubernetes.io/component: broker
   ports:
     - {name: client, port: 7071, targetPort: client}
+    - {name: kafka, port: 9092, targetPort: kafka}
     - {name: internal, port: 7171, targetPort: internal}
     - {name: http, port: 8071, targetPort: http}
 ---
@@ -28,4 +29,5 @@ spec:
     app.kubernetes.io/component: broker
   ports:
     - {name: client, port: 7071, targetPort: client}
+    - {name: kafka, port: 9092, targetPort: kafka}
     - {name: internal, port: 7171, targetPort: internal}

@@ -89,6 +89,10 @@ spec:
             # Includes the namespace, so that clients in other namespaces can resolve it.
             - name: TIDELOG_LISTENER_CLIENT_ADVERTISED
               value: $(POD_NAME).tidelog-brokers.$(POD_NAMESPACE).svc:7071
+            - name: TIDELOG_LISTENER_KAFKA_BIND
+              value: 0.0.0.0:9092
+            - name: TIDELOG_LISTENER_KAFKA_ADVERTISED
+              value: $(POD_NAME).tidelog-brokers.$(POD_NAMESPACE).svc:9092
             - name: TIDELOG_LISTENER_INTERNAL_BIND
               value: 0.0.0.0:7171
             - name: TIDELOG_LISTENER_INTERNAL_ADVERTISED
@@ -102,6 +106,7 @@ spec:
               value: 127.0.0.1:7071
           ports:
             - {name: client, containerPort: 7071}
+            - {name: kafka, containerPort: 9092}
             - {name: internal, containerPort: 7171}
             - {name: http, containerPort: 8071}
           # Allows ten minutes for startup, since recovering a large log takes time.

@@ -151,6 +151,14 @@ groups:
         annotations:
           summary: "Produce requests are failing with {{ $labels.code }}"
           act: "Look up the error code in docs/errors.md."
+      - alert: TidelogKafkaRequestsRejected
+        # One bad request stays in the window for 5 minutes, so only a client that retries fires this.
+        expr: rate(tidelog_kafka_rejected_requests_total[5m]) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Broker {{ $labels.instance }} keeps closing Kafka connections after bad requests"
+          act: 'Its log names the client and the reason. See docs/runbook.md, "A Kafka client cannot connect".'
       - alert: TidelogFileDescriptors
         expr: process_open_fds{job="tidelog"} > 0.8 * process_max_fds{job="tidelog"}
         for: 5m

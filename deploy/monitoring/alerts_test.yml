@@ -184,3 +184,22 @@ tests:
       - eval_time: 7h
         alertname: TidelogLowOnSpace
         exp_alerts: []
+
+  # A Kafka client of broker a keeps sending bad requests. Broker b gets a single one.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_kafka_rejected_requests_total{job="tidelog",instance="a:8071"}'
+        values: "0+2x20"
+      - series: 'tidelog_kafka_rejected_requests_total{job="tidelog",instance="b:8071"}'
+        values: "0 1x19"
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: TidelogKafkaRequestsRejected
+        exp_alerts: []
+      - eval_time: 12m
+        alertname: TidelogKafkaRequestsRejected
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071"}
+            exp_annotations:
+              summary: "Broker a:8071 keeps closing Kafka connections after bad requests"
+              act: 'Its log names the client and the reason. See docs/runbook.md, "A Kafka client cannot connect".'
