@@ -1,6 +1,7 @@
 """What can be wrong without any server: `python3 -m unittest discover -s bench/tests`."""
 
 import sys
+import tomllib
 import unittest
 import xml.etree.ElementTree as xml
 from pathlib import Path
@@ -12,7 +13,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from tidebench import machine, options, plot, report  # noqa: E402 (the path comes first)
 from tidebench.figures import MEASURES  # noqa: E402
+from tidebench.peers import contenders, reference  # noqa: E402
 from tidebench.peers.base import check_verified  # noqa: E402
+from tidebench.peers.kafka import KafkaCluster  # noqa: E402
+from tidebench.peers.tidelog import TidelogKafkaCluster  # noqa: E402
 from tidebench.processes import Failed, Process, cpu_seconds, free_ports  # noqa: E402
 from tidebench.stats import spread, summarize  # noqa: E402
 
@@ -132,6 +136,41 @@ class Flags(unittest.TestCase):
         found = options.parse(["--only", "kafka,tidelog", "--figures", "latency,produce"])
         self.assertEqual(found.only, ["tidelog", "kafka"])
         self.assertEqual(found.figures, ["produce", "latency"])
+
+
+class TidelogKafka(unittest.TestCase):
+    """Tidelog's Kafka listener is compared with Apache Kafka under the same load."""
+
+    def setUp(self):
+        self.data = Path(self.enterContext(TemporaryDirectory()))
+        self.cluster = TidelogKafkaCluster(Path("tidelog"), self.data, Path("cache"))
+
+    def load_commands(self, cluster):
+        with mock.patch("tidebench.peers.base.run_load") as run_load:
+            cluster.produce("produce", 15)
+            cluster.consume("produce")
+            cluster.failover(4)
+        servers = ",".join(cluster.addresses)
+        return [[word for word in call.args[0] if word != servers] for call in run_load.mock_calls]
+
+    def test_only_the_addresses_differ_from_the_load_on_kafka(self):
+        kafka = KafkaCluster(self.data, Path("cache"), flush=False)
+        self.assertEqual(self.load_commands(self.cluster), self.load_commands(kafka))
+
+    def test_load_connects_to_the_kafka_listener_of_each_broker(self):
+        for id, address in enumerate(self.cluster.addresses, 1):
+            config = tomllib.loads((self.data / f"{id}.toml").read_text())
+            self.assertEqual(config["broker_id"], id)
+            self.assertEqual(config["listener"]["kafka"]["bind"], address)
+
+    def test_it_has_the_figures_of_kafka(self):
+        found = options.parse(["--only", "tidelog-kafka,kafka"])
+        ours, theirs = contenders(found.only, found)
+        self.assertEqual((ours.name, ours.figures), ("tidelog-kafka", theirs.figures))
+
+    def test_ratios_refer_to_it_in_a_run_without_tidelog(self):
+        self.assertEqual(reference(["tidelog-kafka", "kafka"]), "tidelog-kafka")
+        self.assertEqual(reference(["tidelog", "tidelog-kafka"]), "tidelog")
 
 
 class Processes(unittest.TestCase):

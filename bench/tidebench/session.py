@@ -8,7 +8,7 @@ import time
 
 from . import machine
 from .figures import GROUPS, MEASURES
-from .peers import REFERENCE, contenders
+from .peers import contenders, reference
 from .peers.base import Missing, check_verified
 from .processes import Failed, cpu_seconds
 from .report import write
@@ -157,7 +157,7 @@ class Session:
             "options": self.options.as_json(),
             "contenders": self.described,
             "runs": self.runs,
-            "summary": summarize(self.runs, MEASURES, REFERENCE),
+            "summary": summarize(self.runs, MEASURES, reference(self.described)),
             "failures": self.failures,
         }
 

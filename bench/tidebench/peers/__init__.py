@@ -2,12 +2,17 @@
 
 from .kafka import Kafka
 from .nats import Nats
-from .tidelog import Tidelog, TidelogReplicated, TidelogRetention, TidelogSlowDisk
+from .tidelog import Tidelog, TidelogKafka, TidelogReplicated, TidelogRetention, TidelogSlowDisk
 
 REFERENCE = "tidelog"
 
 NAMES = ("tidelog", "tidelog-replicated", "tidelog-retention", "tidelog-slow-disk", "nats",
-         "nats-always", "nats-batched", "kafka", "kafka-flush")
+         "nats-always", "nats-batched", "tidelog-kafka", "kafka", "kafka-flush")
+
+
+def reference(names):
+    """The system that ratios refer to: `tidelog`, or `tidelog-kafka` in a run without it."""
+    return REFERENCE if REFERENCE in names else TidelogKafka.name
 
 
 def contenders(names, options):
@@ -20,6 +25,7 @@ def contenders(names, options):
         "nats": lambda: Nats("nats", options),
         "nats-always": lambda: Nats("nats-always", options, always=True),
         "nats-batched": lambda: Nats("nats-batched", options, batched=True),
+        "tidelog-kafka": lambda: TidelogKafka(options),
         "kafka": lambda: Kafka("kafka", options),
         "kafka-flush": lambda: Kafka("kafka-flush", options, flush=True),
     }

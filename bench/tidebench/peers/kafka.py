@@ -37,6 +37,11 @@ JVM = (
 LOAD_JVM = ("-Xms1G", "-Xmx1G", "-XX:+UseG1GC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
 
 
+def java_load(cache: Path) -> list[str]:
+    """The command that starts the Java load, once `Kafka.prepare` has compiled it."""
+    return ["java", *LOAD_JVM, "-cp", f"{cache / 'kafka-load'}:{cache}/kafka-{VERSION}/*", "Load"]
+
+
 class Kafka(Contender):
     """Kafka in one of its settings."""
 
@@ -84,7 +89,7 @@ class KafkaCluster(PeerCluster):
 
     def __init__(self, data, cache, flush):
         jars = f"{cache}/kafka-{VERSION}/*"
-        super().__init__(data, ["java", *LOAD_JVM, "-cp", f"{cache / 'kafka-load'}:{jars}", "Load"])
+        super().__init__(data, java_load(cache))
         self.jars = jars
         ports = free_ports(2 * BROKERS)
         self.ports = {str(id): ports[id - 1] for id in range(1, BROKERS + 1)}

@@ -5,8 +5,9 @@ import re
 import time
 from pathlib import Path
 
-from ..processes import POLL_S, Failed, Process, run_tool
-from .base import BROKERS, PARTITIONS, ROUND_MAX_S, Cluster, Contender, Missing, started
+from ..processes import POLL_S, Failed, Process, free_ports, run_tool
+from .base import BROKERS, PARTITIONS, ROUND_MAX_S, Cluster, Contender, Missing, PeerCluster, started
+from .kafka import Kafka, KafkaCluster, java_load
 
 START_WITHIN_S = 60
 STOP_WITHIN_S = 30
@@ -24,6 +25,18 @@ RETAINED_BYTES = 128 << 20
 UNTIL_RETENTION_S = 40
 WITH_RETENTION_MIN_S = 45
 BROKER = re.compile(r"broker \d+\s+clients (\S+)\s.*\bpid (\d+)")
+# The defaults, with a Kafka listener.
+KAFKA_CONFIG = """\
+broker_id = {id}
+data_dir = {data_dir}
+initial_brokers = {initial_brokers}
+
+[listener]
+client.bind = "127.0.0.1:{client}"
+internal.bind = "127.0.0.1:{internal}"
+http.bind = "127.0.0.1:{http}"
+kafka.bind = "127.0.0.1:{kafka}"
+"""
 
 
 class Tidelog(Contender):
@@ -97,6 +110,67 @@ class TidelogSlowDisk(Tidelog):
     def start(self, data):
         cluster = super().start(data)
         return started(cluster, cluster.slow_one_disk)
+
+
+class TidelogKafka(Contender):
+    """Tidelog with its defaults, driven through its Kafka listener by Apache Kafka's Java load."""
+
+    name = "tidelog-kafka"
+    label = "Tidelog, Kafka clients"
+    ack = Tidelog.ack
+    figures = ("produce", "consume", "latency", "failover", "partitions")
+
+    def __init__(self, options):
+        self.tidelog = Tidelog(options)
+        self.kafka = Kafka("kafka", options)
+
+    def client(self):
+        return self.kafka.client()
+
+    def prepare(self):
+        return f"{self.tidelog.prepare()}; kafka-clients {self.kafka.prepare()}"
+
+    def start(self, data):
+        cluster = TidelogKafkaCluster(self.tidelog.program, data, self.kafka.cache)
+        return started(cluster, cluster.start_all)
+
+
+class TidelogKafkaCluster(PeerCluster):
+    """Three `tidelog server` processes. `tidelog dev` would not restart a killed broker."""
+
+    warm_s = KafkaCluster.warm_s
+
+    def __init__(self, program, data, cache):
+        super().__init__(data, java_load(cache))
+        self.program = program
+        free = iter(free_ports(4 * BROKERS))
+        # The load names the broker to kill by its id.
+        self.ports = {
+            str(id): {listener: next(free) for listener in ("client", "internal", "http", "kafka")}
+            for id in range(1, BROKERS + 1)
+        }
+        self.addresses = [f"127.0.0.1:{ports['kafka']}" for ports in self.ports.values()]
+        initial = [f"{id}@127.0.0.1:{ports['internal']}" for id, ports in self.ports.items()]
+        for id, ports in self.ports.items():
+            data_dir = json.dumps(str(data / f"broker{id}"), ensure_ascii=False)
+            config = KAFKA_CONFIG.format(
+                id=id, data_dir=data_dir, initial_brokers=json.dumps(initial), **ports)
+            (data / f"{id}.toml").write_text(config)
+        self.settings = {"1.toml": (data / "1.toml").read_text().replace(str(data), "DATA")}
+
+    def start_all(self):
+        """Starts all brokers and waits until the cluster is healthy."""
+        for name in self.ports:
+            self.start_server(name)
+        for name, ports in self.ports.items():
+            self.servers[name].wait_port(ports["kafka"], START_WITHIN_S)
+        bootstrap = ",".join(f"127.0.0.1:{ports['client']}" for ports in self.ports.values())
+        run_tool([self.program, "cluster", "health", "--exit-when-healthy", "-b", bootstrap],
+                 START_WITHIN_S)
+
+    def start_server(self, name):
+        command = [self.program, "server", "-c", self.data / f"{name}.toml"]
+        self.servers[name] = Process(command, self.data / f"{name}.log")
 
 
 class TidelogCluster(Cluster):
