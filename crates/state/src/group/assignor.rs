@@ -7,10 +7,9 @@
 //!    it moves: from the most loaded member to the least loaded one.
 //!
 //! With identical subscriptions, each move in step 3 takes from a member above its quota (its even
-//! share of the partitions) and gives to a member below it, so a member loses at most `max(0, owned
-//! - quota)` partitions. A balanced assignment is left unchanged. To spread each topic as well, a
-//! move picks the topic in which the giving member has the largest surplus over the receiving
-//! member.
+//! share of the partitions) and gives to a member below it, so a member loses at most its excess over
+//! the quota. A balanced assignment is left unchanged. To spread each topic as well, a move picks
+//! the topic in which the giving member has the largest surplus over the receiving member.
 //!
 //! Members with identical subscriptions form a *class*. The work grows with the number of classes,
 //! not with members times topics.

@@ -31,6 +31,7 @@ fn record(index: usize, sample: &Sample, producer: Producer) -> Record {
     let (id, epoch, base_sequence) =
         producer.unwrap_or((ProducerId::NONE, ProducerEpoch::NONE, -1));
     Record {
+        delete_horizon: false,
         transactional: false,
         control: false,
         partition_leader_epoch: -1,
