@@ -55,6 +55,8 @@ const COLUMNS: &[Column] = &[
     Column::text("VERSION").only_wide(),
     Column::text("COMMIT").only_wide(),
     Column::text("LEVELS").only_wide(),
+    // New columns go last, because scripts select fields by position.
+    Column::text("KAFKA"),
 ];
 
 pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
@@ -125,6 +127,7 @@ impl BrokerView {
             or_dash(self.version.as_ref()),
             or_dash(self.commit.as_ref()),
             or_dash(self.feature_levels.as_ref().map(LevelsView::show)),
+            self.address("kafka"),
         ]
     }
 

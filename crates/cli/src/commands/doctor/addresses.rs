@@ -3,16 +3,16 @@
 use std::net::IpAddr;
 
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Config, ListenerName};
+use tidelog_broker::{Endpoint, Settings};
 
 use super::finding::Finding;
-use super::listeners;
+use super::listeners::{self, Listener};
 use super::peers::{self, resolve};
 
 /// A listener's advertised address, with the facts needed to judge whether it is reachable.
 #[derive(Clone, Debug)]
 struct Advertised {
-    name: ListenerName,
+    name: Endpoint,
     check: &'static str,
     address: HostPort,
     /// The listener's port, or `None` if the operating system chooses it.
@@ -23,13 +23,13 @@ struct Advertised {
     peers_are_remote: bool,
 }
 
-/// Checks the advertised address of each of the three listeners.
-pub(super) async fn inspect(config: &Config) -> Vec<Finding> {
+/// Checks the advertised address of each listener that is on.
+pub(super) async fn inspect(config: &Settings) -> Vec<Finding> {
     let peers_are_remote = any_is_remote(&peers::addresses(config)).await;
     let mut findings = Vec::new();
-    for (name, _, check) in listeners::ALL {
-        let bind = &config.listener(name).bind;
-        let address = config.advertised(name).unwrap_or(bind).clone();
+    for Listener { name, bind, advertised, address_check: check, .. } in listeners::enabled(config)
+    {
+        let address = advertised.clone();
         let ips = resolve(&address).await.map(|found| found.iter().map(|at| at.ip()).collect());
         let bound_port = (bind.port != 0).then_some(bind.port);
         findings.push(judge(&Advertised {
@@ -59,7 +59,7 @@ async fn any_is_remote(peers: &[HostPort]) -> bool {
 fn judge(advertised: &Advertised) -> Finding {
     let (check, name, address) = (advertised.check, advertised.name, &advertised.address);
     let change = match name {
-        ListenerName::Internal => {
+        Endpoint::Internal => {
             "set listener.internal.advertised, or this broker's address in initial_brokers, to \
              an address that other brokers can reach"
                 .to_owned()
@@ -95,7 +95,7 @@ fn judge(advertised: &Advertised) -> Finding {
              machines"
         );
         return match name {
-            ListenerName::Http => Finding::warn(check, seen, change),
+            Endpoint::Http => Finding::warn(check, seen, change),
             _ => Finding::fail(check, seen, change),
         };
     }
@@ -117,7 +117,7 @@ mod tests {
     fn advertised(address: &str, ips: &[&str], peers_are_remote: bool) -> Advertised {
         let address: HostPort = address.parse().unwrap();
         Advertised {
-            name: ListenerName::Client,
+            name: Endpoint::Client,
             check: "address client",
             bound_port: Some(address.port),
             address,
@@ -136,8 +136,7 @@ mod tests {
         assert_eq!(level("localhost:7071", &["::1", "127.0.0.1"], true), Level::Fail);
         assert_eq!(level("b1:7071", &["127.0.1.1", "10.0.0.1"], true), Level::Ok);
         assert_eq!(level("0.0.0.0:7071", &["0.0.0.0"], false), Level::Fail);
-        let http =
-            Advertised { name: ListenerName::Http, ..advertised("h:1", &["127.0.0.1"], true) };
+        let http = Advertised { name: Endpoint::Http, ..advertised("h:1", &["127.0.0.1"], true) };
         assert_eq!(judge(&http).level, Level::Warn);
     }
 
@@ -161,7 +160,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_broker_alone_on_loopback_is_fine_and_one_of_several_machines_is_not() {
-        let mut config = Config { broker_id: Some(1), ..Config::default() };
+        let mut config = Settings::default();
+        config.broker_id = Some(1);
         config.initial_brokers = vec!["1@127.0.0.1:7171".parse().unwrap()];
         let found = inspect(&config).await;
         assert!(found.iter().all(|finding| finding.level == Level::Ok), "{found:?}");
@@ -169,5 +169,18 @@ mod tests {
         let levels: Vec<Level> =
             inspect(&config).await.iter().map(|finding| finding.level).collect();
         assert_eq!(levels, [Level::Fail, Level::Fail, Level::Warn]);
+    }
+
+    #[tokio::test]
+    async fn the_kafka_listener_is_judged_by_its_advertised_address() {
+        let mut config = Settings::default();
+        config.kafka.bind = Some("0.0.0.0:9092".parse().unwrap());
+        config.kafka.advertised = Some("127.0.0.1:9092".parse().unwrap());
+        let found = inspect(&config).await;
+        assert_eq!((found[3].level, &*found[3].seen), (Level::Ok, "advertised as 127.0.0.1:9092"));
+        config.seeds = vec!["192.0.2.1:7171".parse().unwrap()];
+        let found = inspect(&config).await;
+        assert_eq!(found[3].level, Level::Fail);
+        assert!(found[3].advice.as_ref().unwrap().starts_with("set listener.kafka.advertised"));
     }
 }

@@ -1,36 +1,68 @@
-//! Checks that the three listeners can bind their addresses.
+//! Checks that the listeners can bind their addresses.
 
 use std::io;
 use std::net::TcpListener;
 
-use tidelog_broker::{Config, ListenerName};
+use tidelog_broker::config::HostPort;
+use tidelog_broker::{Endpoint, ListenerName, Settings};
 
 use super::finding::Finding;
 
-/// Each of the broker's listeners, with the names that the report shows for its two checks: binding
-/// its address, and validating its advertised address.
-pub(super) const ALL: [(ListenerName, &str, &str); 3] = [
-    (ListenerName::Client, "listener client", "address client"),
-    (ListenerName::Internal, "listener internal", "address internal"),
-    (ListenerName::Http, "listener http", "address http"),
-];
+const KAFKA_BIND_CHECK: &str = "listener kafka";
+
+/// A listener that the configuration turns on, with the names that the report shows for its two
+/// checks: binding its address, and validating its advertised address.
+pub(super) struct Listener<'a> {
+    pub(super) name: Endpoint,
+    pub(super) bind: &'a HostPort,
+    pub(super) advertised: &'a HostPort,
+    bind_check: &'static str,
+    pub(super) address_check: &'static str,
+}
+
+/// Lists the three listeners of every broker, and the Kafka listener if it is on.
+pub(super) fn enabled(config: &Settings) -> Vec<Listener<'_>> {
+    let required = [
+        (ListenerName::Client, "listener client", "address client"),
+        (ListenerName::Internal, "listener internal", "address internal"),
+        (ListenerName::Http, "listener http", "address http"),
+    ];
+    let required = required.map(|(name, bind_check, address_check)| {
+        let bind = &config.listener(name).bind;
+        let advertised = config.advertised(name).unwrap_or(bind);
+        Listener { name: name.into(), bind, advertised, bind_check, address_check }
+    });
+    let kafka = config.kafka.bind.as_ref().map(|bind| Listener {
+        name: Endpoint::Kafka,
+        bind,
+        advertised: config.kafka.advertised.as_ref().unwrap_or(bind),
+        bind_check: KAFKA_BIND_CHECK,
+        address_check: "address kafka",
+    });
+    required.into_iter().chain(kafka).collect()
+}
 
 /// Binds each listener's address and releases it again.
-pub(super) fn inspect(config: &Config) -> Vec<Finding> {
+pub(super) fn inspect(config: &Settings) -> Vec<Finding> {
     // Hold all sockets at once, to detect two listeners that are configured with the same port.
-    let bound = ALL.map(|(name, check, _)| {
-        let bind = &config.listener(name).bind;
-        (name, check, bind.to_string(), TcpListener::bind((bind.host.as_str(), bind.port)))
-    });
-    let each = bound.iter();
-    each.map(|(name, check, bind, bound)| judge(*name, check, bind, bound.as_ref().map(drop)))
-        .collect()
+    let mut sockets = Vec::new();
+    let mut findings = Vec::new();
+    for Listener { name, bind, bind_check, .. } in enabled(config) {
+        let bound = TcpListener::bind((bind.host.as_str(), bind.port));
+        findings.push(judge(name, bind_check, bind, bound.as_ref().map(drop)));
+        sockets.push(bound);
+    }
+    if config.kafka.bind.is_none() {
+        let seen = "off; set listener.kafka.bind to serve Kafka clients";
+        findings.push(Finding::ok(KAFKA_BIND_CHECK, seen.to_owned()));
+    }
+    findings
 }
 
 fn judge(
-    name: ListenerName,
+    name: Endpoint,
     check: &'static str,
-    bind: &str,
+    bind: &HostPort,
     bound: Result<(), &io::Error>,
 ) -> Finding {
     let Err(error) = bound else { return Finding::ok(check, format!("{bind} can be bound")) };
@@ -50,11 +82,10 @@ mod tests {
     use super::super::finding::Level;
     use super::*;
 
-    fn config() -> Config {
-        let mut config = Config::default();
-        for listener in
-            [&mut config.listener.client, &mut config.listener.internal, &mut config.listener.http]
-        {
+    fn config() -> Settings {
+        let mut config = Settings::default();
+        let all = &mut config.listener;
+        for listener in [&mut all.client, &mut all.internal, &mut all.http] {
             listener.bind.port = 0;
         }
         config
@@ -67,6 +98,17 @@ mod tests {
     }
 
     #[test]
+    fn the_kafka_listener_is_bound_only_if_it_is_on() {
+        let mut config = config();
+        assert!(inspect(&config)[3].seen.starts_with("off"));
+        let taken = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+        config.kafka.bind = Some(taken.local_addr().unwrap().to_string().parse().unwrap());
+        let found = inspect(&config);
+        assert_eq!((found.len(), found[3].level), (4, Level::Fail), "{found:?}");
+        assert!(found[3].advice.as_ref().unwrap().ends_with("change listener.kafka.bind"));
+    }
+
+    #[test]
     fn a_taken_port_and_a_foreign_address_are_named() {
         let taken = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let mut config = config();
@@ -75,7 +117,7 @@ mod tests {
         config.listener.internal.bind.host = "192.0.2.1".to_owned();
         let found = inspect(&config);
         let levels: Vec<Level> = found.iter().map(|finding| finding.level).collect();
-        assert_eq!(levels, [Level::Ok, Level::Fail, Level::Fail], "{found:?}");
+        assert_eq!(levels, [Level::Ok, Level::Fail, Level::Fail, Level::Ok], "{found:?}");
         assert!(found[1].advice.as_ref().unwrap().ends_with("change listener.internal.bind"));
         assert!(found[2].seen.contains(&taken.local_addr().unwrap().to_string()), "{found:?}");
         assert!(

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use tidelog_broker::Config;
+use tidelog_broker::Settings;
 use tidelog_types::BrokerId;
 
 use crate::commands::server;
@@ -54,7 +54,7 @@ pub(crate) fn run(globals: &Globals, args: &DoctorArgs) -> Result<ExitCode, Fail
 }
 
 /// Runs the checks in the order in which a starting broker would hit the problems.
-async fn inspect(config: &Config) -> Vec<Finding> {
+async fn inspect(config: &Settings) -> Vec<Finding> {
     let who = match config.broker_id {
         Some(id) => format!("valid for broker {id}"),
         None => "valid; the cluster will assign the broker id".to_owned(),
