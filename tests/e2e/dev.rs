@@ -5,8 +5,10 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
+use tidelog_kafka::messages::MetadataRequest;
 
 use crate::command::{run_with, tidelog};
+use crate::kafka_client::KafkaClient;
 use crate::stage::until;
 
 /// A `dev` cluster that has printed its usage instructions.
@@ -39,6 +41,12 @@ impl Dev {
     fn addresses(&self) -> Vec<String> {
         let clients = self.said.iter().filter_map(|line| line.split_once("clients "));
         clients.map(|(_, rest)| rest.split(' ').next().unwrap().to_owned()).collect()
+    }
+
+    /// The addresses in the hint for Kafka clients.
+    fn kafka_addresses(&self) -> Vec<String> {
+        let hint = self.said.iter().find_map(|line| line.split_once("bootstrap.servers="));
+        hint.unwrap().1.split(',').map(str::to_owned).collect()
     }
 
     /// The example commands that it printed.
@@ -99,6 +107,28 @@ async fn dev_tells_commands_that_work_and_stops_on_ctrl_c() {
     let bootstrap = dev.addresses().join(",");
     let consume = ["consume", "orders", "--until", "end", "-b", &bootstrap];
     assert_eq!(run_with(&consume, b"").succeeded().stdout, "hello tide\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kafka_clients_find_every_broker_at_the_printed_addresses() {
+    let dev = Dev::start("3");
+    let printed = dev.kafka_addresses();
+    assert_eq!(printed.len(), 3, "{:?}", dev.said);
+    for address in &printed {
+        let column = format!("  kafka {address}  ");
+        assert!(dev.said.iter().any(|line| line.contains(&column)), "{:?}", dev.said);
+        until("the metadata lists all brokers", async || {
+            let metadata = KafkaClient::connect(address).call(12, &MetadataRequest::default());
+            let listed = metadata.brokers.iter().map(|at| format!("{}:{}", at.host, at.port));
+            listed.eq(printed.iter().cloned())
+        })
+        .await;
+    }
+
+    let table =
+        run_with(&["cluster", "brokers", "-b", &dev.addresses()[0]], b"").succeeded().stdout;
+    let shown: Vec<&str> = table.lines().filter_map(|line| line.rsplit('\t').next()).collect();
+    assert_eq!(shown[shown.len() - 3..], printed, "{table}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

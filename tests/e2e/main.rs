@@ -47,6 +47,7 @@ mod groups;
 mod handlers;
 mod hostile;
 mod joins;
+mod kafka_client;
 mod kills;
 mod languages;
 mod latencies;

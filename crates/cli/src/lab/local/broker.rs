@@ -75,6 +75,8 @@ pub struct Broker {
     /// The command that starts the broker: an optional launcher followed by the binary.
     program: Vec<OsString>,
     ports: BrokerPorts,
+    /// The port of the Kafka listener, unless it is off.
+    kafka_port: Option<u16>,
     config: PathBuf,
     data_dir: PathBuf,
     log: PathBuf,
@@ -84,21 +86,27 @@ pub struct Broker {
 
 impl Broker {
     /// Configures one of the cluster's initial brokers.
-    pub(super) fn create(id: u32, setup: &Setup) -> Result<Self, Error> {
+    pub(super) fn create(id: u32, setup: &Setup, kafka_port: Option<u16>) -> Result<Self, Error> {
         let initial = (1_u32..).zip(&setup.ports);
         let initial = initial.map(|(id, ports)| format!("{id}@{}", ports.address(ports.internal)));
-        Self::write(id, setup, initial.collect(), Vec::new())
+        Self::write(id, setup, kafka_port, initial.collect(), Vec::new())
     }
 
     /// Configures a broker that joins an existing cluster by contacting the brokers in `seeds`.
-    pub(super) fn join(id: u32, setup: &Setup, seeds: &[BrokerPorts]) -> Result<Self, Error> {
+    pub(super) fn join(
+        id: u32,
+        setup: &Setup,
+        kafka_port: Option<u16>,
+        seeds: &[BrokerPorts],
+    ) -> Result<Self, Error> {
         let seeds = seeds.iter().map(|ports| ports.address(ports.internal));
-        Self::write(id, setup, Vec::new(), seeds.collect())
+        Self::write(id, setup, kafka_port, Vec::new(), seeds.collect())
     }
 
     fn write(
         id: u32,
         setup: &Setup,
+        kafka_port: Option<u16>,
         initial_brokers: Vec<String>,
         seeds: Vec<String>,
     ) -> Result<Self, Error> {
@@ -109,6 +117,7 @@ impl Broker {
             id,
             program,
             ports: setup.ports[id as usize - 1],
+            kafka_port,
             config: within(format!("node{id}.toml")),
             data_dir: within(format!("node{id}")),
             log: within(format!("node{id}.log")),
@@ -127,12 +136,13 @@ impl Broker {
         seeds: Vec<String>,
     ) -> String {
         let address = |port| self.ports.address(port);
-        let listener = |port| Listener { bind: address(port), advertised: address(port) };
-        let listener = BTreeMap::from([
-            ("client", listener(self.ports.client)),
-            ("internal", listener(self.ports.internal)),
-            ("http", listener(self.ports.http)),
+        let at = |port| Listener { bind: address(port), advertised: address(port) };
+        let mut listener = BTreeMap::from([
+            ("client", at(self.ports.client)),
+            ("internal", at(self.ports.internal)),
+            ("http", at(self.ports.http)),
         ]);
+        listener.extend(self.kafka_port.map(|port| ("kafka", at(port))));
         let data_dir = &self.data_dir;
         let node = Node { broker_id: self.id, data_dir, initial_brokers, seeds, listener };
         let mut table =
@@ -295,6 +305,12 @@ impl Broker {
         self.ports
     }
 
+    /// The address that Kafka clients connect to, unless the Kafka listener is off.
+    #[must_use]
+    pub fn kafka_address(&self) -> Option<String> {
+        self.kafka_port.map(|port| self.ports.address(port))
+    }
+
     /// The path of the broker's configuration file.
     #[must_use]
     pub fn config(&self) -> &Path {
@@ -431,7 +447,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut setup = Setup::new(dir.path(), 2).unwrap();
         setup.settings = "[storage]\ncache_bytes = 5\n".parse().unwrap();
-        let broker = Broker::create(2, &setup).unwrap();
+        let broker = Broker::create(2, &setup, None).unwrap();
         let written: toml::Table =
             std::fs::read_to_string(broker.config()).unwrap().parse().unwrap();
         assert_eq!(written["broker_id"].as_integer(), Some(2));
@@ -441,6 +457,8 @@ mod tests {
         let client = &written["listener"]["client"];
         assert_eq!(client["bind"].as_str(), Some(broker.ports().client_address().as_str()));
         assert_eq!(written["storage"]["cache_bytes"].as_integer(), Some(5));
+        // Release 0.1.0, which the upgrade test starts from, rejects this section.
+        assert_eq!(written["listener"].get("kafka"), None);
     }
 
     #[test]

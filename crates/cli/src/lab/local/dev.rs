@@ -1,5 +1,6 @@
 //! `tidelog dev`: runs a local cluster in the foreground until Ctrl-C.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,13 +10,15 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::ports::listen_once;
-use super::{Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir};
+use super::{Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir, free_ports};
 use crate::terminal::{Failure, runtime};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between checks for brokers that have exited.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+/// The default Kafka port of broker 1. Each further broker's is one higher.
+const KAFKA_PORT: u16 = 9092;
 
 /// Arguments of `tidelog dev`.
 #[derive(Clone, Debug, clap::Args)]
@@ -30,7 +33,7 @@ pub struct DevArgs {
     /// Directory for persistent data [default: a temporary directory, removed on exit]
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Use any free ports instead of the defaults, which start at 7071, 7171 and 8071
+    /// Use any free ports instead of the defaults, which start at 7071, 7171, 8071 and 9092
     #[arg(long)]
     pub free_ports: bool,
 }
@@ -66,10 +69,13 @@ async fn run(args: DevArgs) -> Result<(), Error> {
     reject_other_size(dir, args.nodes)?;
 
     let mut setup = Setup::new(dir, args.nodes)?;
-    if !args.free_ports {
+    let kafka = if args.free_ports {
+        KafkaPorts { ports: free_ports(args.nodes as usize)?, notes: Vec::new() }
+    } else {
         setup.ports = default_ports(args.nodes);
-    }
-    let mut cluster = LocalCluster::create(&setup)?;
+        KafkaPorts::preferring((KAFKA_PORT..).take(args.nodes as usize))?
+    };
+    let mut cluster = LocalCluster::create_with_kafka(&setup, &kafka.ports)?;
     cluster.start_all()?;
     tokio::select! {
         biased;
@@ -77,7 +83,7 @@ async fn run(args: DevArgs) -> Result<(), Error> {
         _ = terminations.recv() => return cluster.stop_all(STOP_TIMEOUT).await,
         ready = cluster.ready(READY_TIMEOUT) => ready?,
     }
-    println!("{}", welcome(&cluster, dir));
+    println!("{}", welcome(&cluster, dir, &kafka.notes));
     tokio::select! {
         biased;
         _ = interrupts.recv() => {}
@@ -118,6 +124,31 @@ fn default_ports(nodes: u32) -> Vec<BrokerPorts> {
     (1..=nodes).map(BrokerPorts::default_of).collect()
 }
 
+/// The brokers' Kafka ports, and a note for the user about each one that is not the default.
+struct KafkaPorts {
+    ports: Vec<u16>,
+    notes: Vec<String>,
+}
+
+impl KafkaPorts {
+    /// Replaces each port that is in use with a free one. Developers often run Kafka itself on these
+    /// ports, and that must not keep the cluster from starting.
+    fn preferring(preferred: impl IntoIterator<Item = u16>) -> Result<Self, Error> {
+        let (mut ports, mut notes) = (Vec::new(), Vec::new());
+        for (id, port) in (1_u32..).zip(preferred) {
+            if listen_once((Ipv4Addr::LOCALHOST, port)).is_ok() {
+                ports.push(port);
+                continue;
+            }
+            let free = free_ports(1)?[0];
+            ports.push(free);
+            notes
+                .push(format!("port {port} is in use, so broker {id} serves Kafka on port {free}"));
+        }
+        Ok(Self { ports, notes })
+    }
+}
+
 /// Fails if a port is in use. The process on it could receive the new brokers' requests or form a
 /// cluster with them.
 fn reject_taken_ports(ports: &[BrokerPorts]) -> Result<(), Failure> {
@@ -143,14 +174,20 @@ fn reject_other_size(dir: &Path, nodes: u32) -> Result<(), Error> {
     Err(Error::Unfit { dir: dir.to_owned(), problem })
 }
 
-fn welcome(cluster: &LocalCluster, dir: &Path) -> String {
+fn welcome(cluster: &LocalCluster, dir: &Path, kafka_notes: &[String]) -> String {
     let mut text = format!("a cluster of {} brokers is up\n\n", cluster.brokers().len());
     for broker in cluster.brokers() {
         let (id, ports) = (broker.id(), broker.ports());
         let pid = broker.pid().unwrap_or_default();
         let (client, http) = (ports.client_address(), ports.http_address());
-        text += &format!("  broker {id}  clients {client}  http {http}  pid {pid}\n");
+        let kafka = broker.kafka_address().unwrap_or_default();
+        text +=
+            &format!("  broker {id}  clients {client}  kafka {kafka}  http {http}  pid {pid}\n");
     }
+    text.push('\n');
+    text.extend(kafka_notes.iter().map(|note| format!("{note}\n")));
+    let servers = cluster.kafka_bootstrap().join(",");
+    text += &format!("to connect a Kafka client, set bootstrap.servers={servers}\n");
     // Commands connect to the default ports automatically, so `-b` is only needed for other ports.
     let first = cluster.broker(1).ports();
     let at = match first == BrokerPorts::default_of(1) {
@@ -180,6 +217,17 @@ mod tests {
         ports[0].http = other.local_addr().unwrap().port();
         let refused = reject_taken_ports(&ports).unwrap_err().to_string();
         assert!(refused.contains(&ports[0].http_address().to_string()), "{refused}");
+    }
+
+    #[test]
+    fn a_kafka_port_in_use_is_replaced_with_a_note() {
+        let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (free, taken) = (free_ports(1).unwrap()[0], other.local_addr().unwrap().port());
+        let KafkaPorts { ports, notes } = KafkaPorts::preferring([free, taken]).unwrap();
+        assert_eq!(ports[0], free);
+        assert!(![free, taken].contains(&ports[1]), "{ports:?}");
+        let note = format!("port {taken} is in use, so broker 2 serves Kafka on port {}", ports[1]);
+        assert_eq!(notes, [note]);
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! Each broker runs the current binary as `tidelog server -c FILE`, with its own data directory,
 //! configuration file and log file under a common directory. Brokers are stopped, killed and frozen
 //! with real signals, so they fail the way they would in production.
+//!
+//! The Kafka listener is off unless the cluster comes from [`LocalCluster::create_with_kafka`].
 
 mod broker;
 mod dev;
@@ -80,20 +82,41 @@ impl LocalCluster {
     /// # Errors
     /// Fails if a file cannot be written.
     pub fn create(setup: &Setup) -> Result<Self, Error> {
+        Self::write(setup, &[])
+    }
+
+    /// Like [`LocalCluster::create`], and gives each broker a Kafka listener. `kafka_ports` begins
+    /// with broker 1.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be written.
+    ///
+    /// # Panics
+    /// Panics unless there is one port for each broker.
+    pub fn create_with_kafka(setup: &Setup, kafka_ports: &[u16]) -> Result<Self, Error> {
+        assert_eq!(kafka_ports.len(), setup.ports.len(), "each broker needs a Kafka port");
+        Self::write(setup, kafka_ports)
+    }
+
+    fn write(setup: &Setup, kafka_ports: &[u16]) -> Result<Self, Error> {
         std::fs::create_dir_all(&setup.dir).map_err(Error::at("create", &setup.dir))?;
-        let brokers = (1..=setup.ports.len() as u32).map(|id| Broker::create(id, setup));
+        let create = |id| Broker::create(id, setup, kafka_ports.get(index(id)).copied());
+        let brokers = (1..=setup.ports.len() as u32).map(create);
         Ok(Self { brokers: brokers.collect::<Result<_, _>>()?, setup: setup.clone() })
     }
 
-    /// Configures a new broker to join the cluster and returns its id, without starting it.
+    /// Configures a new broker to join the cluster and returns its id, without starting it. It has
+    /// a Kafka listener if the other brokers do.
     ///
     /// # Errors
     /// Fails if there are too few free ports or a file cannot be written.
     pub fn join(&mut self) -> Result<u32, Error> {
         let seeds = self.setup.ports.clone();
+        let kafka_port =
+            if self.kafka_bootstrap().is_empty() { None } else { free_ports(1)?.pop() };
         self.setup.ports.extend(free_broker_ports(1)?);
         let id = self.setup.ports.len() as u32;
-        self.brokers.push(Broker::join(id, &self.setup, &seeds)?);
+        self.brokers.push(Broker::join(id, &self.setup, kafka_port, &seeds)?);
         Ok(id)
     }
 
@@ -183,6 +206,13 @@ impl LocalCluster {
     #[must_use]
     pub fn bootstrap(&self) -> Vec<String> {
         self.brokers.iter().map(|b| b.ports().client_address()).collect()
+    }
+
+    /// The Kafka addresses of all brokers, including those that are not running. It is empty if the
+    /// Kafka listener is off.
+    #[must_use]
+    pub fn kafka_bootstrap(&self) -> Vec<String> {
+        self.brokers.iter().filter_map(Broker::kafka_address).collect()
     }
 }
 

@@ -24,6 +24,21 @@ fn cluster(dir: &Path, script: &str) -> LocalCluster {
     LocalCluster::create(&setup).unwrap()
 }
 
+#[test]
+fn a_joining_broker_has_a_kafka_listener_only_if_the_others_do() {
+    let dir = tempfile::tempdir().unwrap();
+    let setup = Setup::new(dir.path(), 1).unwrap();
+    let mut without = LocalCluster::create(&setup).unwrap();
+    without.join().unwrap();
+    assert!(without.kafka_bootstrap().is_empty());
+
+    let mut with = LocalCluster::create_with_kafka(&setup, &[9092]).unwrap();
+    with.join().unwrap();
+    let addresses = with.kafka_bootstrap();
+    assert_eq!((addresses.len(), addresses[0].as_str()), (2, "127.0.0.1:9092"));
+    assert!(fs::read_to_string(with.broker(2).config()).unwrap().contains(&addresses[1]));
+}
+
 #[tokio::test]
 async fn an_unexpected_exit_is_reported_with_the_log_tail() {
     let dir = tempfile::tempdir().unwrap();
