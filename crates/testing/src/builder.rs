@@ -3,16 +3,16 @@
 use std::io;
 
 use tempfile::TempDir;
-use tidelog_broker::Config;
-use tidelog_broker::config::{ByteSize, HostPort, InitialBroker};
+use tidelog_broker::config::{ByteSize, HostPort, InitialBroker, KafkaConfig};
+use tidelog_broker::{Config, Settings};
 use tidelog_types::BrokerId;
 use tokio::net::TcpListener;
 
 use crate::running::Running;
 use crate::{BrokerSlot, Cluster, Error};
 
-/// The number of listeners per broker: client, internal and HTTP.
-const LISTENERS: usize = 3;
+/// The number of listeners per broker: client, internal, HTTP and Kafka.
+const LISTENERS: usize = 4;
 
 /// Configures and starts a [`Cluster`].
 #[derive(Debug)]
@@ -20,11 +20,13 @@ const LISTENERS: usize = 3;
 pub struct Builder {
     brokers: u32,
     configure: Vec<fn(&mut Config)>,
+    kafka: bool,
+    configure_kafka: Vec<fn(&mut KafkaConfig)>,
 }
 
 impl Default for Builder {
     fn default() -> Self {
-        Self { brokers: 3, configure: Vec::new() }
+        Self { brokers: 3, configure: Vec::new(), kafka: false, configure_kafka: Vec::new() }
     }
 }
 
@@ -42,6 +44,19 @@ impl Builder {
         self
     }
 
+    /// Turns on every broker's Kafka listener. [`Cluster::kafka_bootstrap`] returns the addresses.
+    pub fn kafka(mut self) -> Self {
+        self.kafka = true;
+        self
+    }
+
+    /// Turns on every broker's Kafka listener and changes its configuration. `change` must not
+    /// modify the addresses.
+    pub fn configure_kafka(mut self, change: fn(&mut KafkaConfig)) -> Self {
+        self.configure_kafka.push(change);
+        self.kafka()
+    }
+
     /// Starts the brokers, and waits until they are ready to serve requests.
     ///
     /// # Errors
@@ -49,8 +64,9 @@ impl Builder {
     pub async fn start(self) -> Result<Cluster, Error> {
         let dir = tempfile::tempdir()?;
         let mut slots = Vec::new();
-        for mut config in configs(self.brokers, &dir).await? {
+        for mut config in configs(self.brokers, self.kafka, &dir).await? {
             self.configure.iter().for_each(|change| change(&mut config));
+            self.configure_kafka.iter().for_each(|change| change(&mut config.kafka));
             let running = Some(Running::start(&config).await?);
             slots.push(BrokerSlot { config, running });
         }
@@ -64,7 +80,7 @@ impl Builder {
 
 /// Returns the configuration of each broker. Thread pools and caches are small, because the brokers
 /// share one process.
-async fn configs(brokers: u32, dir: &TempDir) -> io::Result<Vec<Config>> {
+async fn configs(brokers: u32, kafka: bool, dir: &TempDir) -> io::Result<Vec<Settings>> {
     let ports = free_ports(brokers as usize * LISTENERS).await?;
     let at = |id: u32, listener: usize| HostPort {
         host: "127.0.0.1".to_owned(),
@@ -72,15 +88,16 @@ async fn configs(brokers: u32, dir: &TempDir) -> io::Result<Vec<Config>> {
     };
     let initial = |id: u32| InitialBroker { id: BrokerId(id), address: at(id, 1) };
     let config = |id: u32| {
-        let mut config = Config {
+        let mut config = Settings::from(Config {
             broker_id: Some(id),
             data_dir: dir.path().join(format!("broker-{id}")),
             initial_brokers: (1..=brokers).map(initial).collect(),
             ..Config::default()
-        };
+        });
         config.listener.client.bind = at(id, 0);
         config.listener.internal.bind = at(id, 1);
         config.listener.http.bind = at(id, 2);
+        config.kafka.bind = kafka.then(|| at(id, 3));
         config.storage.flush_threads = 2;
         // Tests must also work on a disk that is nearly full.
         config.storage.free_min = ByteSize(0);

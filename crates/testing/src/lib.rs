@@ -2,7 +2,7 @@
 //!
 //! A [`Cluster`] consists of real brokers, which elect leaders and replicate with Raft as in
 //! production. They listen on free loopback ports, and store their data in a temporary directory
-//! that is deleted with the cluster. Pass [`Cluster::bootstrap`] to any client to connect.
+//! that is deleted with the cluster. Pass [`Cluster::bootstrap`] to a Tidelog client to connect.
 //!
 //! Each broker has its own Tokio runtime, so [`Cluster::kill`] can stop all of its tasks at once,
 //! like a crash. [`Cluster::stop_broker`] shuts a broker down gracefully, and [`Cluster::restart`]
@@ -21,6 +21,16 @@
 //! # }
 //! ```
 //!
+//! To test a service that uses a Kafka client, turn on the Kafka listener:
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let cluster = tidelog_testing::Cluster::builder().kafka().start().await?;
+//! let bootstrap_servers = cluster.kafka_bootstrap().join(",");
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! These clusters cannot test durability against power loss: a killed broker's unsynced writes
 //! survive in the operating system's page cache.
 
@@ -31,7 +41,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tidelog_broker::Config;
+use tidelog_broker::Settings;
 use tokio::time::sleep;
 
 pub use builder::Builder;
@@ -83,7 +93,7 @@ pub struct Cluster {
 /// A broker's configuration, and the broker itself while it is running.
 #[derive(Debug)]
 struct BrokerSlot {
-    config: Config,
+    config: Settings,
     running: Option<Running>,
 }
 
@@ -105,6 +115,20 @@ impl Cluster {
     #[must_use]
     pub fn bootstrap(&self) -> Vec<String> {
         self.slots.iter().map(|slot| slot.config.listener.client.bind.to_string()).collect()
+    }
+
+    /// Returns the Kafka addresses of all brokers, including stopped ones. Join them with commas for
+    /// a client's `bootstrap.servers`.
+    ///
+    /// # Panics
+    /// If the cluster was started without [`Builder::kafka`].
+    #[must_use]
+    pub fn kafka_bootstrap(&self) -> Vec<String> {
+        let address = |slot: &BrokerSlot| {
+            let bind = slot.config.kafka.bind.as_ref();
+            bind.expect("the Kafka listener is off: call Builder::kafka").to_string()
+        };
+        self.slots.iter().map(address).collect()
     }
 
     /// Returns the ids of the running brokers.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tidelog_broker::{Broker, Config, Environment, StartError};
+use tidelog_broker::{Broker, Environment, Settings, StartError};
 use tokio::runtime::{self, Runtime};
 use tokio::time::sleep;
 
@@ -27,7 +27,7 @@ pub(crate) struct Running {
 
 impl Running {
     /// Starts a broker; it may not be ready yet.
-    pub(crate) async fn start(config: &Config) -> Result<Self, Error> {
+    pub(crate) async fn start(config: &Settings) -> Result<Self, Error> {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(WORKER_THREADS)
             .thread_name(format!("broker-{}", config.broker()))
@@ -36,12 +36,14 @@ impl Running {
         let start_time = Instant::now();
         loop {
             let env = Environment::system(config)?;
-            let started = runtime.spawn(Broker::start(config.clone(), env)).await;
+            let started = runtime.spawn(Broker::builder(config.clone(), env).start()).await;
             match started.map_err(std::io::Error::other)? {
                 Ok(broker) => return Ok(Self { broker, runtime }),
-                Err(StartError::Locked(_) | StartError::Bind { .. })
-                    if start_time.elapsed() < RELEASE_TIMEOUT =>
-                {
+                Err(
+                    StartError::Locked(_)
+                    | StartError::Bind { .. }
+                    | StartError::BindOptional { .. },
+                ) if start_time.elapsed() < RELEASE_TIMEOUT => {
                     sleep(RETRY_INTERVAL).await;
                 }
                 Err(source) => {

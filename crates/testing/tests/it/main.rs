@@ -58,3 +58,19 @@ async fn records_survive_the_kill_of_each_broker_in_turn() {
     drop(producer);
     tokio::time::timeout(Duration::from_secs(30), cluster.stop()).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_kafka_listener_is_advertised_and_keeps_its_port_across_a_kill() {
+    let mut cluster = Cluster::builder().brokers(1).kafka().start().await.unwrap();
+    let addresses = cluster.kafka_bootstrap();
+    cluster.kill(1);
+    cluster.restart(1).await.unwrap();
+    std::net::TcpStream::connect(&addresses[0]).unwrap();
+
+    let client = Client::builder(cluster.bootstrap()).connect().await.unwrap();
+    let described = client.admin().cluster().await.unwrap();
+    let listeners = described.brokers.iter().flat_map(|broker| &broker.listeners);
+    let kafka = listeners.filter(|listener| listener.name == "kafka");
+    let advertised: Vec<String> = kafka.map(|at| format!("{}:{}", at.host, at.port)).collect();
+    assert_eq!(advertised, addresses);
+}
