@@ -1,9 +1,11 @@
 //! Checks that data directories in every earlier format stay readable. Each directory next to this
 //! file holds one broker's `data`, the command output at the time (`answers.txt`), and the format
-//! versions (`formats.txt`).
+//! versions (`formats.txt`). From folder 5 on, `kafka.txt` describes what Kafka clients stored.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
 //! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
+
+mod kafka;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -49,10 +51,15 @@ async fn data_of_every_format_is_read() {
     for folder in folders {
         let mut stage = Stage::with(1, |_| ()).await;
         copy(&folder.join("data"), stage.cluster.broker(1).data_dir());
+        let kafka_address = kafka::enable(&mut stage);
         stage.start_all().await;
         let expected = fs::read_to_string(folder.join("answers.txt")).unwrap();
         let answers = answers(&stage, expected.contains(&OF_VIEWS.join(" ")));
         assert_eq!(on_disk(&answers), on_disk(&expected), "{}", folder.display());
+        if let Ok(expected) = fs::read_to_string(folder.join("kafka.txt")) {
+            let answers = kafka::answers(&stage, &kafka_address).await;
+            assert_eq!(on_disk(&answers), on_disk(&expected), "{}", folder.display());
+        }
 
         // The log must also accept writes, starting at the next offset.
         let records = expected.lines().filter(|line| line.contains("\"orders\"")).count();
@@ -69,10 +76,14 @@ async fn data_of_every_format_is_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_now_is_among_them() {
-    let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"4KiB\"\n";
+    // With one coordinator, one snapshot holds all groups.
+    let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"4KiB\"\n\
+                 [groups]\ncoordinators = 1\n";
     let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
+    let kafka_address = kafka::enable(&mut stage);
     stage.start_all().await;
-    let answers = write(&stage).await;
+    let answers = write(&stage, &kafka_address).await;
+    let kafka_answers = kafka::answers(&stage, &kafka_address).await;
     stage.cluster.stop_all(PATIENCE).await.unwrap();
     let data = stage.cluster.broker(1).data_dir();
     let (formats, newest) = (formats(), folders().pop());
@@ -88,9 +99,12 @@ async fn what_is_written_now_is_among_them() {
         "a format has changed: UPDATE=1 adds a folder to {}",
         home().display()
     );
+    let is_log_only = !in_snapshot(data, "", kafka::IN_LOG);
+    assert!(is_log_only, "a snapshot has replaced the last log entries: run the test again");
     let folder = home().join((folders().len() + 1).to_string());
     copy(data, &folder.join("data"));
     fs::write(folder.join("answers.txt"), answers).unwrap();
+    fs::write(folder.join("kafka.txt"), kafka_answers).unwrap();
     fs::write(folder.join("formats.txt"), formats).unwrap();
 }
 
@@ -103,7 +117,7 @@ fn formats() -> String {
 }
 
 /// Writes data of every kind to a new cluster and returns the output of the commands.
-async fn write(stage: &Stage) -> String {
+async fn write(stage: &Stage, kafka_address: &str) -> String {
     let small = "segment.bytes=4096";
     ask(stage, &["topic", "create", "orders", "-c", small], b"");
     ask(stage, &["topic", "create", "brief", "-c", small, "-c", "retention.bytes=4096"], b"");
@@ -122,26 +136,34 @@ async fn write(stage: &Stage) -> String {
         ask(stage, &["produce", "brief"], line.as_bytes());
     }
     compacted(stage).await;
+    kafka::write(stage, kafka_address, kafka::IN_SNAPSHOT).await;
     snapshots(stage).await;
+    kafka::write(stage, kafka_address, kafka::IN_LOG).await;
     answers(stage, true)
 }
 
-/// Writes until the metadata and coordinator logs start with a snapshot.
+/// Writes until the metadata and coordinator logs start with a snapshot that has the Kafka state.
 async fn snapshots(stage: &Stage) {
     let data = stage.cluster.broker(1).data_dir();
-    let is_start = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "start");
-    let has_one = |whose: &str| {
-        let of = |path: &PathBuf| is_start(path) && path.to_string_lossy().contains(whose);
-        files(data).iter().any(of)
-    };
+    let [_, last_group] = kafka::groups(kafka::IN_SNAPSHOT);
     until("there are snapshots", async || {
         for to in ["start", "end"] {
             ask(stage, &["group", "seek", "readers", "--to", to, "--yes"], b"");
             ask(stage, &["topic", "config", "orders", "--set", "retention.ms=-1"], b"");
         }
-        has_one("/metadata/") && has_one("/00000000-0000-0000-0000-000000000001-")
+        in_snapshot(data, "/metadata/", kafka::IN_SNAPSHOT)
+            && in_snapshot(data, "/00000000-0000-0000-0000-000000000001-", &last_group)
     })
     .await;
+}
+
+/// Whether `name` occurs in a snapshot whose path contains `log`.
+fn in_snapshot(data: &Path, log: &str, name: &str) -> bool {
+    let is_start = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "start");
+    let starts = files(data).into_iter().filter(is_start);
+    // The broker may delete a snapshot after it was listed.
+    let of_log = starts.filter(|path| path.to_string_lossy().contains(log));
+    of_log.flat_map(fs::read).any(|bytes| String::from_utf8_lossy(&bytes).contains(name))
 }
 
 /// Creates a topic and waits until it is compacted.
