@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-use tidelog_broker::Broker;
 use tidelog_broker::config::{ByteSize, Config, HostPort, InitialBroker, Span};
+use tidelog_broker::{Broker, Settings};
 use tidelog_log::sim::CrashPlan;
 use tidelog_types::BrokerId;
 use turmoil::Sim;
@@ -14,6 +14,8 @@ use turmoil::Sim;
 use crate::dice::{Dice, mix};
 use crate::disk::TracedDisk;
 use crate::flusher::SimFlusher;
+use crate::grouping::SESSION;
+use crate::kafka;
 use crate::network::HostNetwork;
 use crate::plan::Plan;
 use crate::surroundings::{self, SimClock};
@@ -29,6 +31,9 @@ pub(crate) const REPLICAS: u32 = 3;
 /// The number of consumer group coordinators: enough to span several brokers.
 pub(crate) const COORDINATORS: u32 = 2;
 
+/// The port of each broker's gRPC listener for clients.
+pub(crate) const GRPC_PORT: u16 = 7071;
+
 /// The name of the host on which the clients run.
 pub(crate) const CLIENTS: &str = "clients";
 
@@ -38,8 +43,11 @@ pub(crate) fn host(id: u32) -> String {
 }
 
 /// Returns the bootstrap addresses: the initial brokers and those known to have `joined`.
-pub(crate) fn bootstrap(plan: &Plan, joined: &BTreeSet<u32>) -> Vec<String> {
-    plan.first_ids().chain(joined.iter().copied()).map(|id| format!("{}:7071", host(id))).collect()
+pub(crate) fn bootstrap(plan: &Plan, joined: &BTreeSet<u32>, port: u16) -> Vec<String> {
+    plan.first_ids()
+        .chain(joined.iter().copied())
+        .map(|id| format!("{}:{port}", host(id)))
+        .collect()
 }
 
 /// Storms: periods in which the operator repeats one administrative action.
@@ -146,7 +154,7 @@ impl Machine {
             gave_up.store(false, Ordering::Relaxed);
             let config = config.clone();
             async move {
-                let ended = match Broker::start(config, env).await {
+                let ended = match Broker::builder(config, env).start().await {
                     Ok(broker) => broker.wait().await.map_err(|err| err.to_string()),
                     Err(err) => Err(err.to_string()),
                 };
@@ -223,7 +231,7 @@ impl Machine {
 
 /// Returns the configuration of broker `id`. Initial brokers bootstrap the cluster and the others
 /// join it.
-fn config(id: u32, plan: &Plan) -> Config {
+fn config(id: u32, plan: &Plan) -> Settings {
     let at = |host: &str, port| HostPort { host: host.to_owned(), port };
     let initial = |id| InitialBroker { id: BrokerId(id), address: at(&host(id), 7171) };
     let mut config = Config {
@@ -250,11 +258,20 @@ fn config(id: u32, plan: &Plan) -> Config {
     config.raft.probe = Span(plan.probe);
     config.raft.sleep_after = Span(plan.sleep_after);
     let listener = &mut config.listener;
-    for (listener, port) in
-        [(&mut listener.client, 7071), (&mut listener.internal, 7171), (&mut listener.http, 8071)]
-    {
+    for (listener, port) in [
+        (&mut listener.client, GRPC_PORT),
+        (&mut listener.internal, 7171),
+        (&mut listener.http, 8071),
+    ] {
         listener.bind = at("0.0.0.0", port);
         listener.advertised = Some(at(&host(id), port));
     }
-    config
+    let mut settings = Settings::from(config);
+    if plan.kafka.is_some() {
+        settings.kafka.bind = Some(at("0.0.0.0", kafka::PORT));
+        settings.kafka.advertised = Some(at(&host(id), kafka::PORT));
+        settings.kafka.group_initial_rebalance_delay = Span::ms(500);
+        settings.kafka.group_session_timeout = Span(SESSION);
+    }
+    settings
 }

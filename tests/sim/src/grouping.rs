@@ -13,7 +13,7 @@ use crate::history::{RegisterCall, Shown};
 use crate::workload::{Failure, LOOK, Stage, TOPIC, now};
 
 /// The group whose offsets are used as a register.
-const REGISTER: &str = "register";
+pub(crate) const REGISTER: &str = "register";
 
 /// The group with members.
 pub(crate) const WORKERS: &str = "workers";
@@ -22,10 +22,10 @@ pub(crate) const WORKERS: &str = "workers";
 pub(crate) const MEMBERS: u32 = 2;
 
 /// The timeout for one group request.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The session timeout. It is shorter than many faults, so that they cause rebalances.
-const SESSION: Duration = Duration::from_secs(3);
+pub(crate) const SESSION: Duration = Duration::from_secs(3);
 
 impl Stage {
     /// Commits offsets and reads them back.
@@ -62,6 +62,17 @@ impl Stage {
             }
             Err(_) => Shown::Unknown,
         };
+        self.record_register_call(partition, commit, invoked, shown);
+    }
+
+    /// Records a request on the register that has just ended.
+    pub(crate) fn record_register_call(
+        &self,
+        partition: PartitionId,
+        commit: Option<u64>,
+        invoked: Duration,
+        shown: Shown,
+    ) {
         self.trace.line(format_args!("register of {partition} {commit:?} shows {shown:?}"));
         if shown == Shown::Unknown && self.is_well(invoked) {
             let what = format!("offset {commit:?} of partition {partition} at {invoked:?}");
@@ -92,8 +103,14 @@ impl Stage {
     }
 
     /// Whether the group still has records to consume.
-    fn workers_read_on(&self) -> bool {
+    pub(crate) fn workers_read_on(&self) -> bool {
         self.reads_on(WORKERS, |history, place| history.delivered.contains(&place))
+    }
+
+    /// Whether a member that plans to leave at `until` stays. If the load ends first, it stays until
+    /// the remaining records are consumed.
+    pub(crate) fn worker_stays(&self, until: Duration) -> bool {
+        now() < until.min(self.plan.end) || until >= self.plan.end && self.workers_read_on()
     }
 
     async fn work_for_a_while(
@@ -103,8 +120,7 @@ impl Stage {
         dice: &mut Dice,
     ) -> Result<(), Failure> {
         let until = now() + dice.ms(1_000..20_000);
-        // After the load ends, stay in the group so that the remaining records are consumed.
-        while now() < until.min(self.plan.end) || until >= self.plan.end && self.workers_read_on() {
+        while self.worker_stays(until) {
             match timeout(LOOK, consumer.recv()).await {
                 Ok(Ok(Some(record))) => {
                     let value = record.value.clone().unwrap_or_default();

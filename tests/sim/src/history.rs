@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tidelog_client::{Offset, PartitionId};
 
+use crate::figures::Figures;
+
 /// The position of a record in the topic.
 pub(crate) type Place = (PartitionId, Offset);
 
@@ -99,6 +101,8 @@ pub(crate) struct History {
     pub(crate) viewed: Option<(u64, u64)>,
     /// Cluster membership changes.
     pub(crate) changes: Changes,
+    /// What the Kafka clients did.
+    pub(crate) kafka: Figures,
     /// The violations found so far.
     pub(crate) violations: Vec<Violation>,
 }

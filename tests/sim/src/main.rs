@@ -9,9 +9,9 @@
 //!
 //! 1. `plan` derives the cluster, the workload and the fault schedule from the seed.
 //! 2. `simulation` advances all hosts in small steps of simulated time. Clients (`workload`,
-//!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `steward`) record what they
-//!    observe in the `history`. Between steps, `faults` injects faults and `observer` inspects the
-//!    disks.
+//!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `steward`, `kafka`) record what
+//!    they observe in the `history`. Between steps, `faults` injects faults and `observer` inspects
+//!    the disks.
 //! 3. For the last third of the load all faults are healed, and the cluster must recover.
 //! 4. The `invariants` are checked against the history, the trace and the disks.
 //!
@@ -39,6 +39,8 @@ mod grouping;
 mod history;
 #[cfg(tokio_unstable)]
 mod invariants;
+#[cfg(tokio_unstable)]
+mod kafka;
 #[cfg(tokio_unstable)]
 mod logs;
 #[cfg(tokio_unstable)]

@@ -13,6 +13,7 @@ use tidelog_types::TopicId;
 use crate::cluster::REPLICAS;
 use crate::dice::Dice;
 use crate::faults::{Fault, Kind};
+use crate::kafka::Roles;
 use crate::roster::Roster;
 
 /// When faults start. The cluster and the topic should exist by then.
@@ -76,6 +77,8 @@ pub(crate) struct Plan {
     pub(crate) linger: Duration,
     /// Whether there are consumer groups.
     pub(crate) groups: bool,
+    /// The clients that speak Kafka's protocol. Without any, the Kafka listeners are off.
+    pub(crate) kafka: Option<Roles>,
     /// Whether there is a compacted topic.
     pub(crate) views: bool,
     /// Whether a topic is trimmed.
@@ -127,6 +130,7 @@ impl Plan {
             batch_bytes: dice.pick(&[400, 4_000, 256 * 1024]),
             linger: dice.pick(&[Duration::ZERO, Duration::from_millis(5)]),
             groups: dice.percent(30),
+            kafka: None,
             views: dice.percent(30),
             pause_ms_max: dice.pick(&[20, 40, 100]),
             probe: pace.pick(&[100, 250].map(Duration::from_millis)),
@@ -139,6 +143,7 @@ impl Plan {
             end,
             faults: Vec::new(),
         };
+        plan.kafka = Roles::draw(seed, plan.producers);
         if !calm && heal > FAULTS_FROM {
             plan.faults = plan.draw_faults(&mut dice);
         }

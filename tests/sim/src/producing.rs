@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use tidelog_client::{ProduceError, ProduceFailure, Producer, Record, RecordMetadata};
+use tidelog_client::{PartitionId, ProduceError, ProduceFailure, Producer, Record};
 use tokio::time::{sleep, timeout};
 
 use crate::dice::Dice;
@@ -34,14 +34,33 @@ impl Stage {
             while now() < self.plan.end
                 && self.round(&producer, id, number, &mut sent, &mut dice).await
             {
-                sleep(dice.ms(1..self.plan.pause_ms_max) + self.plan.lull(now())).await;
-                let all = sent * u64::from(self.plan.producers);
-                let due = begun + Duration::from_millis(all * 1_000 / self.plan.records_per_second);
-                sleep(due.saturating_sub(now())).await;
+                self.pace(begun, sent, &mut dice).await;
             }
         }
         self.done.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Pauses between the rounds of a producer that has `sent` records since `begun`.
+    pub(crate) async fn pace(&self, begun: Duration, sent: u64, dice: &mut Dice) {
+        sleep(dice.ms(1..self.plan.pause_ms_max) + self.plan.lull(now())).await;
+        let all = sent * u64::from(self.plan.producers);
+        let due = begun + Duration::from_millis(all * 1_000 / self.plan.records_per_second);
+        sleep(due.saturating_sub(now())).await;
+    }
+
+    /// Returns the next unique value of producer `number`, and records it as sent.
+    pub(crate) fn new_value(&self, number: u32, sent: &mut u64, dice: &mut Dice) -> String {
+        let padding = dice.within(0..self.plan.value_bytes_max) as usize;
+        let value = format!("p{number}-{sent}-{}|", ".".repeat(padding));
+        *sent += 1;
+        self.history.lock().sent.insert(value.clone());
+        value
+    }
+
+    /// Decides whether an ack is verified on the disks.
+    pub(crate) fn audits(&self, dice: &mut Dice) -> bool {
+        dice.within(0..ACKS_PER_LOOK_UP) == 0 && self.plan.powerless.is_none()
     }
 
     /// Sends a round of records concurrently. Returns false after a fatal error.
@@ -56,14 +75,11 @@ impl Stage {
         let count = dice.within(1..self.plan.round_max + 1);
         let mut deliveries = FuturesOrdered::new();
         for _ in 0..count {
-            let padding = dice.within(0..self.plan.value_bytes_max) as usize;
-            let value = format!("p{number}-{sent}-{}|", ".".repeat(padding));
-            *sent += 1;
-            self.history.lock().sent.insert(value.clone());
+            let value = self.new_value(number, sent, dice);
             let record = Record::to(TOPIC).value(value.clone());
             let record = record.key(value[..value.len().min(8)].to_owned());
             let invoked = now();
-            let looks = dice.within(0..ACKS_PER_LOOK_UP) == 0 && self.plan.powerless.is_none();
+            let looks = self.audits(dice);
             let delivery = producer.enqueue(record).await;
             deliveries.push_back(async move {
                 let outcome = match delivery {
@@ -72,7 +88,7 @@ impl Stage {
                 };
                 // Check immediately: a moment later, lagging disks may have caught up.
                 if let (Ok(at), true) = (&outcome, looks) {
-                    self.look_up(&value, at);
+                    self.look_up(&value, at.partition);
                 }
                 (value, invoked, now(), outcome)
             });
@@ -97,9 +113,9 @@ impl Stage {
     }
 
     /// Checks that an acknowledged record is durable on a majority of the disks.
-    fn look_up(&self, value: &str, at: &RecordMetadata) {
+    pub(crate) fn look_up(&self, value: &str, partition: PartitionId) {
         self.history.lock().looked_up += 1;
-        let found = durable::check(&self.disks_left(), at.partition, self.plan.replicas, value);
+        let found = durable::check(&self.disks_left(), partition, self.plan.replicas, value);
         self.history.note("acks_are_durable_at_a_majority", found);
     }
 

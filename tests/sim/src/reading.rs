@@ -15,7 +15,7 @@ use crate::invariants::{one_value_per_offset, reads_are_fresh};
 use crate::workload::{DELIVERY, Failure, LOOK, OPERATOR_PATIENCE, Stage, TOPIC, now};
 
 /// The timeout for fetching a single record. It may expire while faults are active.
-const GLANCE: Duration = Duration::from_secs(10);
+pub(crate) const GLANCE: Duration = Duration::from_secs(10);
 
 impl Stage {
     /// Tails the topic, and restarts from the beginning after an error.
@@ -49,7 +49,7 @@ impl Stage {
     }
 
     /// Whether the tailing reader should continue, given its position `next`.
-    fn follows(&self, next: &Next) -> bool {
+    pub(crate) fn follows(&self, next: &Next) -> bool {
         self.reads_on("the reader", |_, place| next.has_passed(place))
     }
 

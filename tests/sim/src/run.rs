@@ -36,6 +36,9 @@ struct Arguments {
     /// Disable faults
     #[arg(long)]
     calm: bool,
+    /// Replace the seed's Kafka clients with gRPC clients
+    #[arg(long, requires = "seed")]
+    no_kafka: bool,
     /// Print the plan only on a violation, and omit network and disk operations from the trace
     #[arg(long, conflicts_with = "seeds")]
     brief: bool,
@@ -93,7 +96,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
     let trace = Trace::new(if arguments.brief { Detail::Events } else { Detail::Operations });
     logs::write_to(&trace);
-    let plan = Plan::new(seed, Duration::from_secs(arguments.seconds), arguments.calm);
+    let mut plan = Plan::new(seed, Duration::from_secs(arguments.seconds), arguments.calm);
+    plan.kafka.take_if(|_| arguments.no_kafka);
     let history = Shared::default();
     end_at_a_panic(seed, &plan, &history, &trace, arguments.trace.clone());
     let clocks = mad_turmoil::time::SimClocksGuard::init();

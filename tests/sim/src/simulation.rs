@@ -59,6 +59,8 @@ pub(crate) struct Report {
     to_leave: usize,
     /// The number of unsafe recoveries from a lost majority.
     worst_days: u64,
+    /// What the Kafka clients did.
+    kafka: Figures,
     simulated: Duration,
 }
 
@@ -74,7 +76,10 @@ impl Report {
 impl Report {
     /// Converts the statistics to counters that can be summed over runs.
     pub(crate) fn figures(&self) -> Figures {
-        let mut figures = Figures::default();
+        let mut figures = self.kafka.clone();
+        // The report needs these figures even if no seed had Kafka clients.
+        figures.count("Kafka records acked", 0);
+        figures.count("Kafka records read", 0);
         figures.count("records acked", self.acked as u64);
         figures.count("records read", self.read as u64);
         figures.count("acks looked up on disks", self.looked_up);
@@ -106,6 +111,10 @@ impl fmt::Display for Report {
         let Self { acked, read, fired, changes, to_join, to_leave, worst_days, simulated, .. } =
             self;
         write!(f, "{acked} acked, {read} read, faults {fired:?}")?;
+        if let Some(acked) = self.kafka.get("Kafka records acked") {
+            let read = self.kafka.get("Kafka records read").unwrap_or(0);
+            write!(f, ", {acked} acked and {read} read by Kafka clients")?;
+        }
         if to_join + to_leave > 0 {
             let Changes { joined, called_off, drained, removed } = changes;
             let (joined, drained, removed) = (joined.len(), drained.len(), removed.len());
@@ -182,6 +191,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         to_join: plan.roster.as_ref().map_or(0, |roster| roster.joins.len()),
         to_leave: plan.roster.as_ref().map_or(0, |roster| roster.leaves.len()),
         worst_days: u64::from(comes),
+        kafka: history.kafka.clone(),
         simulated: sim.elapsed(),
     };
     Verdict { violations: invariants::check(&history, trace), report }
@@ -194,18 +204,38 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
     sim.client(CLIENTS, async move {
         let mut clients = JoinSet::new();
         clients.spawn_local(stage.clone().operate());
-        clients.spawn_local(stage.clone().read());
-        clients.spawn_local(stage.clone().glance());
+        let kafka = stage.plan.kafka;
+        match kafka {
+            Some(roles) if roles.tails => clients.spawn_local(stage.clone().read_with_kafka()),
+            _ => clients.spawn_local(stage.clone().read()),
+        };
+        match kafka {
+            Some(roles) if roles.glances => clients.spawn_local(stage.clone().glance_with_kafka()),
+            _ => clients.spawn_local(stage.clone().glance()),
+        };
         if let Some(roster) = &stage.plan.roster {
             clients.spawn_local(stage.clone().change_brokers(roster.clone()));
         }
         for number in 1..=stage.plan.producers {
-            clients.spawn_local(stage.clone().produce(number));
+            match kafka {
+                Some(roles) if number <= roles.producers => {
+                    clients.spawn_local(stage.clone().produce_with_kafka(number))
+                }
+                _ => clients.spawn_local(stage.clone().produce(number)),
+            };
         }
         if stage.plan.groups {
             for number in 1..=MEMBERS {
                 clients.spawn_local(stage.clone().use_register(number));
-                clients.spawn_local(stage.clone().work(number));
+                match kafka {
+                    Some(roles) if number <= roles.members => {
+                        clients.spawn_local(stage.clone().work_with_kafka(number, roles.protocol))
+                    }
+                    _ => clients.spawn_local(stage.clone().work(number)),
+                };
+            }
+            if kafka.is_some() {
+                clients.spawn_local(stage.clone().read_register_with_kafka());
             }
         }
         if stage.plan.views {

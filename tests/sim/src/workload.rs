@@ -84,7 +84,7 @@ impl Stage {
         loop {
             let env = surroundings::of_client(dice.roll(), network.clone());
             let joined = self.history.lock().changes.joined.clone();
-            let bootstrap = cluster::bootstrap(&self.plan, &joined);
+            let bootstrap = cluster::bootstrap(&self.plan, &joined, cluster::GRPC_PORT);
             match Client::builder(bootstrap).environment(env).connect().await {
                 Ok(client) => return client,
                 Err(err) => self.trace.line(format_args!("client {name} {err}")),

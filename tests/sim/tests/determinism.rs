@@ -6,8 +6,9 @@ use std::process::Command;
 /// The minimum trace length. A shorter trace would make the comparison meaningless.
 const LINES_MIN: usize = 10_000;
 
-/// The seeds to run twice. Seed 4 drops messages, and the last two add and remove brokers.
-const SEEDS: [u64; 6] = [1, 2, 3, 4, 8, 45];
+/// The seeds to run twice. Seed 4 drops messages, and 8 and 45 add and remove brokers. Seeds 4, 8,
+/// 9 and 32 have Kafka clients, with a classic group in 9 and a KIP-848 member in 32.
+const SEEDS: [u64; 8] = [1, 2, 3, 4, 8, 9, 32, 45];
 
 /// The exit code of a seed that violated nothing but was inconclusive.
 const VOID: i32 = 3;
