@@ -3,6 +3,7 @@
 mod backup;
 mod batch;
 mod broker;
+mod kafka;
 mod log;
 mod proto;
 mod raft;
@@ -33,6 +34,7 @@ pub static ALL: &[Target] = &[
     proto::MESSAGES,
     proto::FRAMING,
     proto::STATUS,
+    kafka::REQUEST,
     raft::REQUEST,
     raft::MEMBERSHIP,
     raft::RECOVERIES,
