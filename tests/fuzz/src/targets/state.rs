@@ -1,6 +1,8 @@
 //! Commands, replies and snapshots of the state machines.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::fs;
 
 use tidelog_state::{DecodeError, group, metadata, partition};
 
@@ -10,6 +12,9 @@ use crate::engine::Target;
 /// The allocation limit. It is generous because a list of tiny encoded items is much larger in
 /// memory.
 const ALLOCATES: (usize, usize) = (16 * 1024, 512);
+
+/// The directory with the pinned encodings of the state machines.
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/state/tests/golden/bytes");
 
 macro_rules! target {
     ($name:literal, $samples:expr, $decode:expr, $encode:expr) => {
@@ -25,69 +30,63 @@ macro_rules! target {
 
 pub(super) const PARTITION_COMMAND: Target = target!(
     "partition-command",
-    both(
-        include_str!("../../../../crates/state/tests/golden/bytes/partition_command_v1.hex"),
-        include_str!(
-            "../../../../crates/state/tests/golden/bytes/partition_command_compact_v1.hex"
-        )
-    ),
+    golden("partition_command"),
     partition::Command::decode,
     partition::Command::encode
 );
 
 pub(super) const PARTITION_SNAPSHOT: Target = target!(
     "partition-snapshot",
-    both(
-        include_str!("../../../../crates/state/tests/golden/bytes/partition_snapshot_v1.hex"),
-        include_str!("../../../../crates/state/tests/golden/bytes/partition_snapshot_v2.hex")
-    ),
+    golden("partition_snapshot"),
     partition::Machine::decode,
     partition::Machine::encode
 );
 
-pub(super) const METADATA_COMMAND: Target =
-    target!("metadata-command", commands(), metadata::Command::decode, metadata::Command::encode);
+pub(super) const METADATA_COMMAND: Target = target!(
+    "metadata-command",
+    golden("metadata_command"),
+    metadata::Command::decode,
+    metadata::Command::encode
+);
 
 pub(super) const METADATA_REPLY: Target = target!(
     "metadata-reply",
-    golden(include_str!("../../../../crates/state/tests/golden/bytes/metadata_replies_v1.hex")),
+    golden("metadata_replies"),
     metadata::decode_reply,
     metadata::encode_reply
 );
 
-pub(super) const METADATA_SNAPSHOT: Target =
-    target!("metadata-snapshot", snapshots(), metadata::Machine::decode, metadata::Machine::encode);
+pub(super) const METADATA_SNAPSHOT: Target = target!(
+    "metadata-snapshot",
+    golden("metadata_snapshot"),
+    metadata::Machine::decode,
+    metadata::Machine::encode
+);
 
 pub(super) const METADATA_TOPIC: Target = target!(
     "metadata-topic",
-    machine().topics().map(metadata::Topic::encode).collect(),
+    machines().iter().flat_map(|it| it.topics()).map(metadata::Topic::encode).collect(),
     metadata::Topic::decode,
     metadata::Topic::encode
 );
 
 pub(super) const METADATA_BROKER: Target = target!(
     "metadata-broker",
-    machine().brokers().map(metadata::Broker::encode).collect(),
+    machines().iter().flat_map(|it| it.brokers()).map(metadata::Broker::encode).collect(),
     metadata::Broker::decode,
     metadata::Broker::encode
 );
 
 pub(super) const GROUP_COMMAND: Target = target!(
     "group-command",
-    both(
-        include_str!("../../../../crates/state/tests/golden/bytes/group_commands_v1.hex"),
-        include_str!("../../../../crates/state/tests/golden/bytes/group_kafka_commands_v1.hex")
-    ),
+    [golden("group_command"), golden("group_kafka_command")].concat(),
     group::Command::decode,
     group::Command::encode
 );
 
 pub(super) const GROUP_SNAPSHOT: Target = target!(
     "group-snapshot",
-    both(
-        include_str!("../../../../crates/state/tests/golden/bytes/group_snapshot_v1.hex"),
-        include_str!("../../../../crates/state/tests/golden/bytes/group_snapshot_v2.hex")
-    ),
+    golden("group_snapshot"),
     group::Machine::decode,
     group::Machine::encode
 );
@@ -105,34 +104,24 @@ fn round<T: PartialEq + Debug>(
     })
 }
 
-fn both(first: &str, second: &str) -> Vec<Vec<u8>> {
-    [golden(first), golden(second)].concat()
+fn machines() -> Vec<metadata::Machine> {
+    let decode = |bytes: &Vec<u8>| metadata::Machine::decode(bytes).expect("golden bytes decode");
+    golden("metadata_snapshot").iter().map(decode).collect()
 }
 
-fn commands() -> Vec<Vec<u8>> {
-    let all = include_str!("../../../../crates/state/tests/golden/bytes/metadata_commands_v1.hex");
-    let levels = include_str!(
-        "../../../../crates/state/tests/golden/bytes/metadata_commands_of_levels_v1.hex"
-    );
-    both(all, levels)
-}
-
-fn snapshots() -> Vec<Vec<u8>> {
-    let levels =
-        include_str!("../../../../crates/state/tests/golden/bytes/metadata_snapshot_v4.hex");
-    let newest =
-        include_str!("../../../../crates/state/tests/golden/bytes/metadata_snapshot_v2.hex");
-    let first =
-        include_str!("../../../../crates/state/tests/golden/bytes/metadata_snapshot_v1.hex");
-    [golden(newest), golden(first), golden(levels)].concat()
-}
-
-fn machine() -> metadata::Machine {
-    metadata::Machine::decode(&snapshots()[0]).expect("the golden bytes are good")
+/// The encodings in all golden files of `tidelog-state` whose names start with `prefix`. A new
+/// command or snapshot version thus becomes a sample as soon as a test pins its bytes.
+fn golden(prefix: &str) -> Vec<Vec<u8>> {
+    let entries = fs::read_dir(GOLDEN).expect("the golden files are readable");
+    let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let names: BTreeSet<String> = names.filter(|name| name.starts_with(prefix)).collect();
+    assert!(!names.is_empty(), "no golden file starts with {prefix}");
+    let read = |name| fs::read_to_string(format!("{GOLDEN}/{name}")).expect("it is readable");
+    names.iter().flat_map(|name| dumps(&read(name))).collect()
 }
 
 /// Parses the hex dumps in a golden file. A line that is not a hex row starts the next dump.
-fn golden(text: &str) -> Vec<Vec<u8>> {
+fn dumps(text: &str) -> Vec<Vec<u8>> {
     let mut all: Vec<Vec<u8>> = Vec::new();
     for line in text.lines() {
         let row = line.split_once("  ");
