@@ -9,8 +9,6 @@ mod connections;
 mod groups;
 mod grpc;
 mod kafka;
-mod kafka_admin;
-mod kafka_groups;
 mod life;
 mod limits;
 mod metrics;

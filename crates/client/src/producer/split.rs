@@ -5,7 +5,8 @@ use tidelog_types::batch::{self, BatchError, Builder, Codec, Info, NewRecord, Re
 
 use super::window::sequence_after;
 
-/// The decompression limit. Our own batches cannot exceed the largest allowed producer buffer.
+/// The most bytes to decompress when splitting a batch. This producer built the batch, so it is no
+/// larger than the largest allowed producer buffer.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// Splits a batch of two or more records in half, keeping their sequence numbers. Also returns the

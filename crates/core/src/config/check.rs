@@ -124,7 +124,7 @@ fn limits_of(config: &Config) -> Option<String> {
     }
     if limits.receive_bytes.0 < limits::MESSAGE_BYTES_MAX as u64 {
         return Some(format!(
-            "limits.receive_bytes = {} is smaller than the largest message of {}",
+            "limits.receive_bytes = {} is smaller than the maximum gRPC message size of {}",
             limits.receive_bytes,
             super::ByteSize(limits::MESSAGE_BYTES_MAX as u64)
         ));

@@ -106,12 +106,12 @@ fn rows() -> Vec<Row> {
         row(
             "HTTP/2 window of a stream",
             size(STREAM_WINDOW_BYTES as usize),
-            "the client must wait, or it is disconnected",
+            "the client must wait for a window update, and is disconnected if it sends more",
         ),
         row(
             "HTTP/2 window of a connection",
             size(CONNECTION_WINDOW_BYTES as usize),
-            "the client must wait, or it is disconnected",
+            "the client must wait for a window update, and is disconnected if it sends more",
         ),
         row("HTTP/2 frame", size(FRAME_BYTES_MAX as usize), "the connection is closed"),
         row("size of request headers", size(HEADERS_BYTES_MAX as usize), "the call is rejected"),

@@ -116,7 +116,8 @@ pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
     let mut due = Instant::now();
     let mut sent: JoinSet<Sent> = JoinSet::new();
     let mut waiting = BTreeSet::new();
-    // Number the lists of quiesced Raft groups from a random id chosen at startup, so that a peer
+    // Heartbeats carry a numbered list of quiesced (idle) Raft groups. The numbers start at a
+    // random value, so that a peer
     // cannot mistake a new list for one that this node sent before a restart.
     let mut lists = Lists { list: shared.run, repeats: REPEATS_MAX, ..Lists::default() };
     loop {

@@ -136,7 +136,7 @@ impl fmt::Display for StartError {
                 write!(f, "the leader cannot accept batches in term {term}: the last applied entry is {applied}")
             }
             Self::OtherTerm { term, applied: None } => {
-                write!(f, "the leader cannot accept batches in term {term}: no entry is applied yet")
+                write!(f, "the leader cannot accept batches in term {term}: it has not applied any log entry yet")
             }
             Self::OtherOrdinal { expected, applied } => {
                 write!(

@@ -1,5 +1,6 @@
 //! The Kafka listener, tested with single requests. `tests/compat` tests it with real clients.
 
+mod admin;
 mod authorization;
 mod client;
 mod fetch;

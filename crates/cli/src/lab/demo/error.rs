@@ -55,7 +55,7 @@ impl Error {
         move |source| Self::Io { action, path, source }
     }
 
-    /// Converts an error from writing an ack file.
+    /// Converts an error from writing the file that lists the acknowledged records.
     pub(super) fn acks(source: io::Error) -> Self {
         Self::Io { action: "write", path: PathBuf::from("the ack file"), source }
     }

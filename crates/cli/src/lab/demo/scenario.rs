@@ -85,7 +85,8 @@ async fn kill_under_load(
 ) -> Result<Kill, Error> {
     let stats = load.stats();
     let broker = wait_for_leader(client, VICTIM, |_| true).await?;
-    // A small run never has that many records in flight on one partition, so scale the threshold.
+    // A small run never has `IN_FLIGHT_AT_KILL` records in flight on one partition, so lower the
+    // threshold for killing the leader.
     let in_flight_min = IN_FLIGHT_AT_KILL.min(records / 40);
     let mut last_update = Instant::now();
     stats
