@@ -200,7 +200,7 @@ fn answers(stage: &Stage, of_views: bool) -> String {
 
 /// Removes configs with default values from the output, because newer versions may add some.
 fn on_disk(answers: &str) -> String {
-    let said = answers.lines().filter(|line| !line.ends_with("\tdefault"));
+    let said = answers.lines().filter(|line| !line.split('\t').any(|field| field == "default"));
     said.map(|line| format!("{line}\n")).collect()
 }
 
