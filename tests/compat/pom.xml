@@ -7,7 +7,7 @@
   <version>1</version>
   <packaging>pom</packaging>
   <profiles>
-    <!-- Apache Kafka's broker, clients, tools and Connect. -->
+    <!-- Apache Kafka's broker, clients and tools. -->
     <profile>
       <id>kafka4</id>
       <dependencies>
@@ -20,22 +20,6 @@
           <groupId>org.apache.kafka</groupId>
           <artifactId>kafka-tools</artifactId>
           <version>4.4.0</version>
-        </dependency>
-        <dependency>
-          <groupId>org.apache.kafka</groupId>
-          <artifactId>connect-runtime</artifactId>
-          <version>4.4.0</version>
-        </dependency>
-        <dependency>
-          <groupId>org.apache.kafka</groupId>
-          <artifactId>connect-file</artifactId>
-          <version>4.3.1</version>
-          <exclusions>
-            <exclusion>
-              <groupId>*</groupId>
-              <artifactId>*</artifactId>
-            </exclusion>
-          </exclusions>
         </dependency>
         <dependency>
           <groupId>org.slf4j</groupId>
@@ -59,9 +43,15 @@
         </dependency>
       </dependencies>
     </profile>
+    <!-- Connect and MirrorMaker 2. The file connectors must match the runtime's version. -->
     <profile>
-      <id>mirror</id>
+      <id>connect</id>
       <dependencies>
+        <dependency>
+          <groupId>org.apache.kafka</groupId>
+          <artifactId>connect-file</artifactId>
+          <version>4.3.1</version>
+        </dependency>
         <dependency>
           <groupId>org.apache.kafka</groupId>
           <artifactId>connect-mirror</artifactId>

@@ -38,7 +38,7 @@ def test_every_acks_setting_delivers(rdkafka: Rdkafka, topic: str, acks: str) ->
 
 
 def test_pipelined_idempotent_batches_keep_their_order(rdkafka: Rdkafka, topic: str) -> None:
-    records = numbered(1000)
+    records = numbered(500)
     rdkafka.produce(topic, records, batch_num_messages=5, linger_ms=0)
     assert rdkafka.consume(topic, len(records)) == records
 

@@ -28,11 +28,11 @@ def write_scripts(installed: Installed, folder: Path) -> Path:
         for name, main in TOOLS.items()
     }
     commands["connect-distributed"] = [
-        *installed.java("kafka4", log_level="info"),
+        *installed.java("connect", log_level="info"),
         "org.apache.kafka.connect.cli.ConnectDistributed",
     ]
     commands["connect-mirror-maker"] = [
-        *installed.java("mirror", log_level="info"),
+        *installed.java("connect", log_level="info"),
         "org.apache.kafka.connect.mirror.MirrorMaker",
     ]
     for name, command in commands.items():

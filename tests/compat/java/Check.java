@@ -27,14 +27,14 @@ final class Check {
         }
     }
 
-    /** Expects an exception of this type, possibly as the cause of another. */
-    static void fails(Class<? extends Exception> type, Action action) {
+    /** Expects an exception of this type, possibly as the cause of another, and returns it. */
+    static <E extends Exception> E fails(Class<E> type, Action action) {
         try {
             action.run();
         } catch (Exception error) {
             for (Throwable cause = error; cause != null; cause = cause.getCause()) {
                 if (type.isInstance(cause)) {
-                    return;
+                    return type.cast(cause);
                 }
             }
             throw new AssertionError("expected " + type.getSimpleName(), error);

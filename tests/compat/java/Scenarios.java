@@ -8,12 +8,12 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicCollection;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.GroupSubscribedToTopicException;
 import org.apache.kafka.common.errors.RecordTooLargeException;
 import org.apache.kafka.common.errors.TopicExistsException;
-import org.apache.kafka.common.errors.UnsupportedVersionException;
 
 import java.util.ArrayList;
 import java.util.List;
@@ -143,7 +143,10 @@ record Scenarios(Clients clients, String topic, String group) {
     /** Not public, because it holds only for Tidelog. */
     void transactionsAreUnsupported() {
         try (var producer = clients.producer("transactional.id=" + group)) {
-            Check.fails(UnsupportedVersionException.class, producer::initTransactions);
+            var error = Check.fails(KafkaException.class, producer::initTransactions);
+            if (!error.getMessage().contains("does not support transactions")) {
+                throw error;
+            }
         }
     }
 
