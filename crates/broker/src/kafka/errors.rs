@@ -3,7 +3,7 @@
 //! Codes below 1000 are Kafka's own. But a client handles only the codes that Kafka sends for that
 //! API: the Java consumer, for example, throws on any other in a fetch response.
 
-use tidelog_core::Error;
+use tidelog_core::{Core, Error};
 use tidelog_kafka::code;
 use tidelog_types::ErrorCode;
 
@@ -42,6 +42,13 @@ pub(super) fn read_code(error: &Error) -> i16 {
         code::INVALID_TOPIC_EXCEPTION => code::UNKNOWN_TOPIC_OR_PARTITION,
         code => code,
     }
+}
+
+/// Keeps a broker that is not ready, and may lack metadata, from reporting that a topic does not
+/// exist. Some clients would fail or drop their buffered records.
+pub(super) fn unless_outdated(core: &Core, code: i16) -> i16 {
+    let is_unknown = matches!(code, code::UNKNOWN_TOPIC_OR_PARTITION | code::UNKNOWN_TOPIC_ID);
+    if is_unknown && core.not_ready().is_some() { code::NOT_LEADER_OR_FOLLOWER } else { code }
 }
 
 #[cfg(test)]

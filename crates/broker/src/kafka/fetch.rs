@@ -178,7 +178,7 @@ fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> Partit
             let error_code = match errors::read_code(&error) {
                 // Clients before version 6 do not know this code.
                 code::KAFKA_STORAGE_ERROR if cx.version < 6 => code::NOT_LEADER_OR_FOLLOWER,
-                code => code,
+                code => errors::unless_outdated(&cx.core, code),
             };
             return PartitionData {
                 partition_index: slot.index,

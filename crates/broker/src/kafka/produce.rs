@@ -84,12 +84,11 @@ impl Producer {
         for data in request.topic_data {
             topics.push(self.queue(cx, data, frame_bytes, deadline).await);
         }
-        let (session, version, retrying) =
-            (cx.session.clone(), cx.version, Arc::clone(&self.retrying));
+        let (cx, retrying) = (cx.clone(), Arc::clone(&self.retrying));
         async move {
-            let response = respond(&session, &retrying, topics).await;
+            let response = respond(&cx, &retrying, topics).await;
             if request.acks != 0 {
-                return Ok(encode_response(correlation_id, version, &response).into());
+                return Ok(encode_response(correlation_id, cx.version, &response).into());
             }
             // As in Kafka, closing the connection makes the client refresh its metadata.
             let mut partitions =
@@ -134,7 +133,7 @@ fn detach(batch: Bytes, frame_bytes: usize) -> Bytes {
 }
 
 async fn respond(
-    session: &Session,
+    cx: &Context,
     retrying: &Mutex<BTreeSet<Stream>>,
     topics: Vec<QueuedTopic>,
 ) -> ProduceResponse {
@@ -146,13 +145,14 @@ async fn respond(
                 Ok(ack) => acked(index, &ack),
                 Err(error) => failed(index, &error, &mut redirects),
             };
+            response.error_code = errors::unless_outdated(&cx.core, response.error_code);
             if let Some((producer_id, sequence)) = sequence {
                 let stream = || (format!("{name:.255}"), id, index, producer_id);
                 track_retries(&mut retrying.locked(), stream, sequence, &mut response);
             }
             if response.error_code == code::UNKNOWN_PRODUCER_ID {
                 // Without a log start, the Java client repeats the batch instead of bumping its epoch.
-                let log_start = topic.partition(index).ok().and_then(|at| session.log_start(at));
+                let log_start = topic.partition(index).ok().and_then(|at| cx.session.log_start(at));
                 response.log_start_offset = log_start.map_or(-1, |offset| offset.to_wire());
             }
             partition_responses.push(response);
@@ -165,7 +165,7 @@ async fn respond(
         port: address.port.into(),
         rack,
     };
-    let node_endpoints = redirects.brokers(session).map(endpoint).collect();
+    let node_endpoints = redirects.brokers(&cx.session).map(endpoint).collect();
     ProduceResponse { responses, node_endpoints, ..Default::default() }
 }
 

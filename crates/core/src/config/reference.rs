@@ -62,16 +62,18 @@ mod tests {
     #[test]
     fn every_field_is_a_key_and_every_key_a_field() {
         // Set every optional value, so that serialization skips no field.
-        let mut config =
-            Settings { broker_id: Some(1), rack: Some("r".to_owned()), ..Settings::default() };
+        let mut config = Settings::default();
+        (config.broker_id, config.rack) = (Some(1), Some("r".to_owned()));
         config.initial_brokers = vec!["1@h:1".parse().unwrap()];
         config.seeds = vec!["h:1".parse().unwrap()];
         let dial = Some(HostPort { host: "h".to_owned(), port: 1 });
         config.listener.client.advertised.clone_from(&dial);
         config.listener.internal.advertised.clone_from(&dial);
+        config.kafka.bind.clone_from(&dial);
+        config.kafka.advertised.clone_from(&dial);
         config.listener.http.advertised = dial;
         let mut fields = Vec::new();
-        flatten("", &toml::Table::try_from(&config).unwrap(), &mut fields);
+        flatten("", &config.print().parse().unwrap(), &mut fields);
         fields.sort();
         let mut keys: Vec<_> = KEYS.iter().map(|key| key.name.to_owned()).collect();
         keys.sort();

@@ -12,6 +12,8 @@ const GROUP: i8 = 0;
 /// The key type of a transactional id.
 const TRANSACTION: i8 = 1;
 
+const NO_TRANSACTIONS: &str = "Tidelog does not support transactions: unset transactional.id";
+
 pub(in crate::kafka) async fn find_coordinator(
     cx: &Context,
     request: FindCoordinatorRequest,
@@ -19,10 +21,16 @@ pub(in crate::kafka) async fn find_coordinator(
     let keys = if cx.version >= 4 { distinct(request.coordinator_keys) } else { vec![request.key] };
     let mut coordinators = match request.key_type {
         GROUP => find_groups(cx, keys).await,
-        TRANSACTION => {
-            unsupported(keys, "Tidelog does not support transactions: unset transactional.id")
+        // librdkafka, which sends an old version, retries forever on any other code.
+        TRANSACTION if cx.version < 4 => {
+            reject(keys, code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
         }
-        _ => unsupported(keys, "Tidelog has coordinators only for consumer groups"),
+        TRANSACTION => reject(keys, code::UNSUPPORTED_VERSION, NO_TRANSACTIONS),
+        _ => reject(
+            keys,
+            code::UNSUPPORTED_VERSION,
+            "Tidelog has coordinators only for consumer groups",
+        ),
     };
     match coordinators.pop_if(|_| cx.version < 4) {
         Some(Coordinator { node_id, host, port, error_code, error_message, .. }) => {
@@ -60,8 +68,8 @@ async fn find_groups(cx: &Context, groups: Vec<String>) -> Vec<Coordinator> {
     coordinators.collect()
 }
 
-fn unsupported(keys: Vec<String>, message: &str) -> Vec<Coordinator> {
-    keys.into_iter().map(|key| failed(key, code::UNSUPPORTED_VERSION, message.to_owned())).collect()
+fn reject(keys: Vec<String>, error_code: i16, message: &str) -> Vec<Coordinator> {
+    keys.into_iter().map(|key| failed(key, error_code, message.to_owned())).collect()
 }
 
 fn failed(key: String, error_code: i16, message: String) -> Coordinator {

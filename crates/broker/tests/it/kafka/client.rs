@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use tidelog_broker::access::{AllowAll, Authorizer};
-use tidelog_broker::config::{HostPort, Span};
+use tidelog_broker::config::HostPort;
 use tidelog_broker::{Broker, Environment, Settings};
 use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use tidelog_kafka::messages::metadata::MetadataRequestTopic;
@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, PATIENCE, Seat};
 
 pub(super) const TOPIC: &str = "orders";
 
@@ -34,15 +34,19 @@ pub(super) async fn start_with(
 ) -> Cluster {
     let mut cluster = Cluster::prepare(brokers).await;
     for seat in &mut cluster.seats {
-        let mut settings = Settings::from(seat.config.clone());
-        settings.kafka.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
-        settings.kafka.group_initial_rebalance_delay = Span::ms(0);
-        let builder = Broker::builder(settings, Environment::system(&seat.config).unwrap());
-        seat.broker = Some(builder.authorizer(Arc::clone(&authorizer)).start().await.unwrap());
+        start_seat(seat, Arc::clone(&authorizer)).await;
     }
     cluster.ready().await;
     cluster.create_topic(1, TOPIC, partitions, brokers).await;
     cluster
+}
+
+/// Starts one broker with a Kafka listener on a free port.
+pub(super) async fn start_seat(seat: &mut Seat, authorizer: Arc<dyn Authorizer>) {
+    let mut settings = Settings::from(seat.config.clone());
+    settings.kafka.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
+    let builder = Broker::builder(settings, Environment::system(&seat.config).unwrap());
+    seat.broker = Some(builder.authorizer(authorizer).start().await.unwrap());
 }
 
 /// One connection to a Kafka listener.

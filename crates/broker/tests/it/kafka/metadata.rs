@@ -1,10 +1,17 @@
 //! `Metadata`.
 
+use std::sync::Arc;
+
+use tidelog_broker::access::AllowAll;
 use tidelog_kafka::code;
 use tidelog_kafka::messages::MetadataRequest;
 
-use super::client::{Client, TOPIC, metadata_request, start};
-use crate::cluster::PATIENCE;
+use super::client::{
+    Client, TOPIC, fetch_request, metadata_request, only_partition, produce_request, start,
+    start_seat,
+};
+use crate::cluster::{Cluster, PATIENCE};
+use crate::records::batch;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topic_is_created_only_if_the_request_allows_it() {
@@ -59,4 +66,19 @@ async fn stopped_broker_leaves_the_broker_list_and_the_isr() {
         (controller, partition.replica_nodes.len(), partition.isr_nodes),
         (1, 3, vec![1, 2])
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broker_without_metadata_sends_clients_elsewhere() {
+    let mut cluster = Cluster::prepare(3).await;
+    start_seat(cluster.seat(1), Arc::new(AllowAll)).await;
+    let mut client = Client::connect(&cluster, 1).await;
+    for version in [12, 13] {
+        let produced = client.call(version, &produce_request(0, batch(&["a"], None))).await;
+        assert_eq!(only_partition(produced).error_code, code::NOT_LEADER_OR_FOLLOWER);
+        let fetched = client.call(version, &fetch_request(&[0])).await;
+        assert_eq!(fetched.responses[0].partitions[0].error_code, code::NOT_LEADER_OR_FOLLOWER);
+    }
+    client.send(12, &MetadataRequest::default()).await;
+    client.expect_close().await;
 }
