@@ -43,6 +43,8 @@
 ///   41 NOT_CONTROLLER               UNAVAILABLE         another broker is the controller; see `leader`
 ///   56 KAFKA_STORAGE_ERROR          UNAVAILABLE         the replica's disk failed
 ///   60 REASSIGNMENT_IN_PROGRESS     UNAVAILABLE         an earlier move is not finished
+///   74 FENCED_LEADER_EPOCH          UNAVAILABLE         only for Kafka clients
+///   75 UNKNOWN_LEADER_EPOCH         UNAVAILABLE         only for Kafka clients
 ///   78 OFFSET_NOT_AVAILABLE         UNAVAILABLE         the leader's disk is behind its quorum
 /// 100 UNKNOWN_TOPIC_ID             NOT_FOUND           the topic was deleted or re-created; refresh metadata
 /// 113 STALE_MEMBER_EPOCH           FAILED_PRECONDITION send a heartbeat, then commit again
@@ -61,9 +63,12 @@
 ///    3 UNKNOWN_TOPIC_OR_PARTITION   NOT_FOUND           no such topic or partition
 ///   10 MESSAGE_TOO_LARGE            INVALID_ARGUMENT    batch or response above a size limit
 ///   17 INVALID_TOPIC_EXCEPTION      INVALID_ARGUMENT    illegal or internal topic name
+///   22 ILLEGAL_GENERATION           FAILED_PRECONDITION only for Kafka clients
+///   23 INCONSISTENT_GROUP_PROTOCOL  FAILED_PRECONDITION the group's members use Kafka's classic protocol
 ///   24 INVALID_GROUP_ID             INVALID_ARGUMENT    illegal group id
 ///   25 UNKNOWN_MEMBER_ID            FAILED_PRECONDITION the member expired or left; join again
 ///   26 INVALID_SESSION_TIMEOUT      INVALID_ARGUMENT    session timeout out of range
+///   27 REBALANCE_IN_PROGRESS        FAILED_PRECONDITION only for Kafka clients
 ///   28 INVALID_COMMIT_OFFSET_SIZE   INVALID_ARGUMENT    commit metadata too long
 ///   29 TOPIC_AUTHORIZATION_FAILED   PERMISSION_DENIED   a permission on the topic is missing
 ///   30 GROUP_AUTHORIZATION_FAILED   PERMISSION_DENIED   a permission on the group is missing
@@ -89,6 +94,8 @@
 ///   96 FEATURE_UPDATE_FAILED        FAILED_PRECONDITION the feature level cannot be set
 /// 104 INCONSISTENT_CLUSTER_ID      FAILED_PRECONDITION the request is for another cluster
 /// 110 FENCED_MEMBER_EPOCH          FAILED_PRECONDITION the member does not own the partition
+/// 111 UNRELEASED_INSTANCE_ID       FAILED_PRECONDITION only for Kafka clients
+/// 112 UNSUPPORTED_ASSIGNOR         INVALID_ARGUMENT    only for Kafka clients
 /// 128 INVALID_REGULAR_EXPRESSION   INVALID_ARGUMENT    illegal topic pattern
 /// 1004 UNSUPPORTED                  UNIMPLEMENTED       needs a higher feature level or another build
 /// ```
@@ -3720,7 +3727,8 @@ pub struct InitProducerResponse {
 /// Deduplication window. A partition remembers the last 5 batches of each producer, across restarts and
 /// leader changes. A retry of one of them is not written again, and gets the original offset. A retry is
 /// recognized by producer id, epoch, base sequence and record count, not by content. The partition forgets
-/// a producer 24 hours after its last write, or after 10 minutes if it tracks 10,000 producers.
+/// a producer 24 hours after its last write if it tracks over 1,000 producers, or after 10 minutes if
+/// it tracks 10,000.
 ///
 /// A safe client therefore:
 ///
@@ -5007,7 +5015,8 @@ pub struct DescribeGroupResponse {
     /// State of the group.
     #[prost(enumeration = "GroupState", tag = "2")]
     pub state: i32,
-    /// The group epoch, which increases whenever partition ownership changes.
+    /// The group epoch, which increases whenever partition ownership changes. In a group that uses
+    /// Kafka's classic protocol, this and the members' epochs are the generation.
     #[prost(uint32, tag = "3")]
     pub epoch: u32,
     /// The broker that currently coordinates the group.
@@ -5433,6 +5442,7 @@ pub mod group_service_client {
         /// * INVALID_TOPIC_EXCEPTION, INVALID_REGULAR_EXPRESSION, INVALID_SESSION_TIMEOUT: the subscription is
         ///  invalid.
         /// * GROUP_MAX_SIZE_REACHED: the group already has 1,000 members.
+        /// * INCONSISTENT_GROUP_PROTOCOL: the group has members that use Kafka's classic protocol.
         pub async fn heartbeat(
             &mut self,
             request: impl tonic::IntoRequest<super::HeartbeatRequest>,
@@ -5563,7 +5573,8 @@ pub mod group_service_client {
         }
         /// DescribeGroup returns a group's members and offsets.
         ///
-        /// Errors: GROUP_ID_NOT_FOUND. A group exists only while it has members or committed offsets.
+        /// Errors: GROUP_ID_NOT_FOUND. A group exists only while it has members or committed offsets, and for
+        /// ten minutes after its last Kafka member has left.
         pub async fn describe_group(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeGroupRequest>,
@@ -5592,6 +5603,9 @@ pub mod group_service_client {
         /// partition is granted to its current owner again under a new epoch. That fences commits in
         /// flight and makes the owner resume at the new offset. Creates the group if it doesn't exist.
         /// Check every SeekGroupResult.
+        ///
+        /// Errors: NON_EMPTY_GROUP if the group has members that use Kafka's classic protocol, or if another
+        /// Kafka consumer owns one of the partitions. Kafka's protocol cannot tell them about a seek.
         pub async fn seek_group(
             &mut self,
             request: impl tonic::IntoRequest<super::SeekGroupRequest>,
@@ -5647,6 +5661,7 @@ pub mod group_service_client {
         /// DeleteOffsets deletes committed offsets. Check every DeleteOffsetsResult.
         ///
         /// Errors: GROUP_ID_NOT_FOUND, which on a retry can mean that the first attempt deleted the last offset.
+        /// NON_EMPTY_GROUP if the group has Kafka members that are not consumers, such as Connect workers.
         pub async fn delete_offsets(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteOffsetsRequest>,
@@ -5779,6 +5794,7 @@ pub mod group_service_server {
         /// * INVALID_TOPIC_EXCEPTION, INVALID_REGULAR_EXPRESSION, INVALID_SESSION_TIMEOUT: the subscription is
         ///  invalid.
         /// * GROUP_MAX_SIZE_REACHED: the group already has 1,000 members.
+        /// * INCONSISTENT_GROUP_PROTOCOL: the group has members that use Kafka's classic protocol.
         async fn heartbeat(
             &self,
             request: tonic::Request<super::HeartbeatRequest>,
@@ -5824,7 +5840,8 @@ pub mod group_service_server {
         >;
         /// DescribeGroup returns a group's members and offsets.
         ///
-        /// Errors: GROUP_ID_NOT_FOUND. A group exists only while it has members or committed offsets.
+        /// Errors: GROUP_ID_NOT_FOUND. A group exists only while it has members or committed offsets, and for
+        /// ten minutes after its last Kafka member has left.
         async fn describe_group(
             &self,
             request: tonic::Request<super::DescribeGroupRequest>,
@@ -5836,6 +5853,9 @@ pub mod group_service_server {
         /// partition is granted to its current owner again under a new epoch. That fences commits in
         /// flight and makes the owner resume at the new offset. Creates the group if it doesn't exist.
         /// Check every SeekGroupResult.
+        ///
+        /// Errors: NON_EMPTY_GROUP if the group has members that use Kafka's classic protocol, or if another
+        /// Kafka consumer owns one of the partitions. Kafka's protocol cannot tell them about a seek.
         async fn seek_group(
             &self,
             request: tonic::Request<super::SeekGroupRequest>,
@@ -5857,6 +5877,7 @@ pub mod group_service_server {
         /// DeleteOffsets deletes committed offsets. Check every DeleteOffsetsResult.
         ///
         /// Errors: GROUP_ID_NOT_FOUND, which on a retry can mean that the first attempt deleted the last offset.
+        /// NON_EMPTY_GROUP if the group has Kafka members that are not consumers, such as Connect workers.
         async fn delete_offsets(
             &self,
             request: tonic::Request<super::DeleteOffsetsRequest>,

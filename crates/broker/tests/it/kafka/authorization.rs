@@ -179,7 +179,9 @@ async fn every_api_is_denied_or_reveals_nothing() {
         partitions: [partition]
     });
     walk.denied(with!(AlterPartitionReassignmentsRequest { topics: [topic] })).await;
-    walk.denied(ListPartitionReassignmentsRequest::default()).await;
+    // A request for all reassignments lists those of the topics that the caller may describe.
+    assert_eq!(walk.0.call(0, &ListPartitionReassignmentsRequest::default()).await.topics, []);
+    walk.1.insert(ApiKey::ListPartitionReassignments);
 
     assert_eq!(walk.1, ApiKey::ALL.iter().copied().collect(), "every API needs a case here");
 }
