@@ -176,7 +176,7 @@ def test_a_group_is_listed_described_and_deleted_once_empty(
     member.consumer.close()
     wait_until(lambda: listed(ConsumerGroupState.EMPTY), "an empty group")
     result(admin.delete_consumer_groups([group]))
-    assert rdkafka.committed(group) == {}
+    assert rdkafka.committed(group, topic) == {}
     with raises(KafkaError.GROUP_ID_NOT_FOUND):
         result(admin.delete_consumer_groups([group]))
 
@@ -187,4 +187,6 @@ def test_the_offsets_of_an_empty_group_are_altered(
     rdkafka.commit(group, topic, 7)
     offsets = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, 0, 2)])
     result(rdkafka.admin.alter_consumer_group_offsets([offsets]))
-    assert rdkafka.committed(group) == {(topic, 0): 2}
+    request = ConsumerGroupTopicPartitions(group)
+    (listed,) = result(rdkafka.admin.list_consumer_group_offsets([request])).topic_partitions
+    assert (listed.topic, listed.partition, listed.offset) == (topic, 0, 2)

@@ -189,7 +189,7 @@ def test_a_commit_without_membership_needs_an_empty_group(
     wait_for_shares([Member(rdkafka.consumer(group, **config), topic)], 1)
     with raises(KafkaError.UNKNOWN_MEMBER_ID):
         rdkafka.commit(group, topic, 1)
-    assert rdkafka.committed(group) == {(topic, 0): 0}
+    assert rdkafka.committed(group, topic) == {0: 0}
 
 
 def test_oversized_commit_metadata_is_rejected(rdkafka: Rdkafka, topic: str, group: str) -> None:

@@ -82,4 +82,4 @@ plugin.discovery=service_load
     append(range(1000, 2000))
     with Process(command, tmp_path / "worker") as worker:
         expect_copy(worker)
-    assert rdkafka.committed(f"connect-{group}-sink") == {(topic, 0): 2000}
+    assert rdkafka.committed(f"connect-{group}-sink", topic) == {0: 2000}

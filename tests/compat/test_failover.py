@@ -89,10 +89,10 @@ def test_a_rolling_restart_skips_no_record_and_raises_no_error(
     def wait_for_progress(members: Process) -> None:
         """Waits until both groups have committed again in every partition."""
         for group in ["classic", "consumer"]:
-            before = rdkafka.committed(group)
+            before = rdkafka.committed(group, topic)
 
-            def has_advanced(group: str = group, before: dict = before) -> bool:
-                now = rdkafka.committed(group)
+            def has_advanced(group: str = group, before: dict[int, int] = before) -> bool:
+                now = rdkafka.committed(group, topic)
                 return len(now) == 16 and all(now[p] > before.get(p, 0) for p in now)
 
             members.wait_until(has_advanced, f"commits of the {group} group")

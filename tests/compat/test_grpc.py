@@ -72,7 +72,7 @@ def test_a_group_has_one_set_of_offsets(
     consumer.close()
 
     assert cli.consume(topic, "--group", group) == numbered(6, start=4)
-    assert rdkafka.committed(group) == {(topic, 0): 10}
+    assert rdkafka.committed(group, topic) == {0: 10}
 
     cli.run("group", "seek", group, "--to", 2, "--yes")
     consumer = rdkafka.consumer(group, group_protocol=protocol)

@@ -82,8 +82,10 @@ def test_mirror_maker_moves_a_topic_and_a_group(
         produce_and_commit(numbered(100, start=100), committed=200)
         assert lags(shell(source_lag)) == ["0"] * len(PARTITIONS)
 
-        at_end = {("orders", partition): 200 - DELETED for partition in PARTITIONS}
-        mirror.wait_until(lambda: target.committed("billing") == at_end, "offsets", 2 * TIMEOUT_S)
+        at_end = dict.fromkeys(PARTITIONS, 200 - DELETED)
+        mirror.wait_until(
+            lambda: target.committed("billing", "orders") == at_end, "offsets", 2 * TIMEOUT_S
+        )
         assert lags(shell(target_lag)) == ["0"] * len(PARTITIONS)
         if isinstance(own_cluster, Tidelog):
             shell(native)

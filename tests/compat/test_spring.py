@@ -29,7 +29,7 @@ def test_a_poison_message_is_tried_three_times_and_dead_lettered(
             2 * TIMEOUT_S,
         )
         rdkafka.produce("orders", orders)
-        service.wait_until(lambda: rdkafka.committed("inventory") == {("orders", 0): 3}, "commits")
+        service.wait_until(lambda: rdkafka.committed("inventory", "orders") == {0: 3}, "commits")
         attempts = [line.split()[1] for line in service.lines() if line.startswith("attempt ")]
     assert attempts == ["first", "poison", "poison", "poison", "last"]
 

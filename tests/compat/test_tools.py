@@ -95,11 +95,12 @@ def test_consumer_groups_reset_and_delete(
     groups = f"kafka-consumer-groups --group {group}"
     for position, offset in [("--shift-by -3", 5), ("--to-earliest", 0), ("--to-latest", 10)]:
         tool(f"{groups} --reset-offsets --topic {topic} {position} --execute")
-        assert rdkafka.committed(group)[topic, 0] == offset
+        assert rdkafka.committed(group, topic) == {0: offset}
     tool(f"{groups} --delete-offsets --topic {topic}")
-    assert rdkafka.committed(group) == {(other, 0): 0}
+    assert rdkafka.committed(group, topic) == {}
+    assert rdkafka.committed(group, other) == {0: 0}
     assert "was successful" in tool(f"{groups} --delete")
-    assert rdkafka.committed(group) == {}
+    assert rdkafka.committed(group, other) == {}
 
 
 def test_delete_records_and_get_offsets(

@@ -6,14 +6,13 @@ Keyword arguments are client configs, with `_` in place of `.`.
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Any
 
 import pytest
 from confluent_kafka import (
     OFFSET_BEGINNING,
     Consumer,
-    ConsumerGroupTopicPartitions,
     KafkaError,
     KafkaException,
     Message,
@@ -111,10 +110,13 @@ class Rdkafka:
     def list_offset(self, topic: str, spec: OffsetSpec, partition: int = 0) -> Any:
         return result(self.admin.list_offsets({TopicPartition(topic, partition): spec}))
 
-    def committed(self, group: str) -> dict[tuple[str, int], int]:
-        request = ConsumerGroupTopicPartitions(group)
-        offsets = result(self.admin.list_consumer_group_offsets([request])).topic_partitions
-        return {(offset.topic, offset.partition): offset.offset for offset in offsets}
+    def committed(self, group: str, topic: str) -> dict[int, int]:
+        """Returns the group's offset for each partition that has one."""
+        # Not with the admin client, which crashes on NOT_COORDINATOR (librdkafka issue 5040).
+        with closing(Consumer(self._config(group_id=group))) as consumer:
+            numbers = consumer.list_topics(topic, TIMEOUT_S).topics[topic].partitions
+            found = consumer.committed([TopicPartition(topic, n) for n in numbers], TIMEOUT_S)
+        return {each.partition: each.offset for each in found if each.offset >= 0}
 
     def commit(self, group: str, topic: str, offset: int, partition: int = 0) -> None:
         """Commits without joining the group."""

@@ -168,6 +168,9 @@ record Scenarios(Clients clients, String topic, String group) {
                             return stays.assignment().size() == 1
                                     && leaves.assignment().size() == 1;
                         });
+                // With KIP-848, client 3.9 ignores the committed offset of a partition that it is
+                // assigned while it looks up the position of another. Finish that lookup first.
+                stays.assignment().forEach(stays::position);
                 moved = leaves.assignment().iterator().next();
                 produce(moved.partition(), 0, 10);
                 Optional<Integer> epoch = Clients.poll(leaves, 10).get(0).leaderEpoch();
