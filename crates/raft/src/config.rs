@@ -23,7 +23,8 @@ openraft::declare_raft_types!(
         D = Proposal,
         R = Outcome,
         NodeId = NodeId,
-        // Addresses come from the broker registry, never from a membership entry.
+        // openraft stores no data about a node, such as its address, in membership entries.
+        // Addresses come from the broker registry instead.
         Node = (),
         // Allow one leader per term, as in the Raft paper, so that the term can serve as the leader
         // epoch. openraft's default allows several.
@@ -110,7 +111,7 @@ pub(crate) struct Entry {
     index: u64,
     /// A no-op, a membership or a proposal.
     pub(crate) payload: Payload,
-    /// The header that the log computed. Present only if the entry was read from the log.
+    /// The entry's header as it is stored on disk. `None` unless the entry was read from the log.
     pub(crate) header: Option<log::Header>,
     /// The leader's checksum over its log up to and including this entry. The follower's log must
     /// compute the same value, or the two logs have diverged.
@@ -196,7 +197,8 @@ pub(crate) fn raft_vote(vote: &log::Vote) -> Option<Vote> {
     })
 }
 
-/// The maximum number of entries in one append request. The log reader limits their size.
+/// The maximum number of entries in one append request. Their total size is limited separately,
+/// when they are read from the log.
 const PAYLOAD_ENTRIES_MAX: u64 = 256;
 
 /// How long a snapshot may take to send and install.
@@ -218,8 +220,9 @@ pub(crate) fn raft_settings(
         election_timeout_max: millis(election.end),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
-        // Our snapshots are the checkpoints that the log writes when a segment rolls. Log cleaning
-        // triggers them explicitly.
+        // openraft must not take snapshots on its own schedule. Our snapshots are the checkpoints
+        // that the log writes when a segment rolls, and we ask openraft for one when old segments
+        // are due for deletion.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         replication_lag_threshold: u64::MAX,
@@ -233,7 +236,8 @@ pub(crate) fn raft_settings(
         // Pre-vote keeps a node that rejoins after a network partition from deposing the leader
         // (Raft thesis, section 9.6).
         enable_pre_vote: Some(true),
-        // We don't use openraft's statistics, but it allocates this buffer for every Raft group.
+        // openraft allocates a buffer for its statistics in every Raft group. We don't use them, so
+        // keep the buffer as small as possible.
         log_stage_capacity: Some(1),
         // Let a follower's log shrink. If its disk lost the last entries, the leader sends them
         // again, and until then the follower votes only for candidates that have them (see

@@ -15,7 +15,8 @@ use super::session::AppendStream;
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, TypeConfig, position};
 
-/// The minimum time that a follower gets to write and sync an append.
+/// The minimum timeout for a follower's response to an append request, so that the follower has
+/// time to write and sync the entries.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// How long the leader delays an append request that only advances the commit index. If new entries
@@ -26,8 +27,8 @@ const COMMIT_DELAY: Duration = Duration::from_millis(50);
 /// yields the responses in order.
 pub(super) struct Appends<'s, S> {
     link: &'s Link,
-    /// `None` after the input has ended. The output then ends with the last response, as openraft
-    /// expects.
+    /// The append requests that openraft wants to send, or `None` once it has no more. The stream
+    /// of responses then ends after the last outstanding one, as openraft expects.
     input: Option<S>,
     /// The stream to the follower, which is not opened until openraft supplies the first request.
     /// openraft backs off only while it prepares a request, so it would retry an earlier connection
@@ -51,7 +52,8 @@ impl<'s, S> Appends<'s, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    /// `response_timeout` is how long the follower may take to respond.
+    /// Prepares to send the append requests from `input` to the follower behind `link`. The
+    /// follower has `response_timeout` to respond, but at least `TIMEOUT_MIN`.
     pub(super) fn new(link: &'s Link, input: S, response_timeout: Duration) -> Self {
         Self {
             link,

@@ -26,14 +26,16 @@ use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, Proposal, TypeConfig};
 use crate::store::disk_space::DiskSpace;
 
-/// The minimum number of Raft groups in `pending` before idle ones are pruned.
+/// The map that counts each Raft group's outstanding calls is not pruned until it holds at least
+/// this many Raft groups.
 const PENDING_MIN: usize = 1024;
 
 /// The maximum number of requests that one peer may have outstanding for one Raft group while this
 /// node's disk is full.
 const CALLS_PER_GROUP_MAX: usize = 8;
 
-/// Demultiplexes one peer's stream. Dropping it cancels the appends and calls that it started.
+/// Routes the requests on one peer's gRPC stream, which all Raft groups share, to the local
+/// replicas. Dropping it cancels the requests that are still being handled.
 pub(super) struct Demux {
     run: u64,
     /// The calling node.
@@ -42,9 +44,11 @@ pub(super) struct Demux {
     responses: mpsc::UnboundedSender<RaftResponse>,
     streams: HashMap<u64, mpsc::Sender<AppendEntriesRequest<TypeConfig>>>,
     calls: JoinSet<()>,
-    /// Counts each Raft group's outstanding calls: every call holds a clone.
+    /// Counts each Raft group's outstanding calls. Every call holds a clone of its Raft group's
+    /// token, so the reference count gives the number of calls.
     pending: HashMap<RaftGroupId, Pending>,
-    /// The size at which `pending` is next pruned.
+    /// When `pending` reaches this size, the Raft groups without outstanding calls are removed from
+    /// it.
     pending_max: usize,
 }
 
@@ -63,8 +67,8 @@ impl Demux {
         Self { run, from, groups, responses, streams, calls, pending, pending_max: PENDING_MIN }
     }
 
-    /// Routes one request. An error means that the caller violated the protocol, and closes the
-    /// whole stream.
+    /// Routes one request from the peer to its handler. An error means that the peer violated the
+    /// protocol, and closes the gRPC stream for all Raft groups.
     pub(super) fn route(&mut self, request: RaftRequest) -> Result<(), String> {
         while self.calls.try_join_next().is_some() {}
         let stream = request.stream;

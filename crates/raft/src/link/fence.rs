@@ -33,7 +33,8 @@ const TITLE: &str = "tidelog recoveries 1";
 pub(crate) struct Recoveries {
     /// The lost nodes, with the time when each was declared lost.
     lost: BTreeMap<NodeId, Timestamp>,
-    /// The Raft groups that were recovered from this node's replica, oldest first.
+    /// The unsafe recoveries that continued from this node's replica, oldest first. Each has the
+    /// Raft group, the position of its new membership entry, and the time.
     recovered: Vec<(RaftGroupId, LogPosition, Timestamp)>,
 }
 
@@ -45,7 +46,8 @@ pub(crate) struct Fence {
     path: PathBuf,
     executor: Arc<dyn Executor>,
     written: Arc<watch::Sender<Arc<Recoveries>>>,
-    /// Serializes writes. It is held until the file is written, even if the caller is cancelled.
+    /// Allows one write of the `recoveries` file at a time. The lock is held until the file is
+    /// written, even if the caller is cancelled.
     write_lock: Arc<Mutex<()>>,
 }
 
@@ -94,7 +96,8 @@ impl Fence {
         .await
     }
 
-    /// Records an unsafe recovery of `group`, whose new membership entry is at `at`.
+    /// Records on disk that `group` was forced to continue without its lost quorum (an unsafe
+    /// recovery). `at` is the position of its new membership entry.
     pub(crate) async fn record_recovery(
         &self,
         group: RaftGroupId,

@@ -35,10 +35,11 @@ pub(crate) mod wire;
 /// request's other fields.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The maximum number of requests batched into one stream message.
+/// The maximum number of Raft requests, or responses, that are batched into one gRPC message.
 const REQUESTS_PER_MESSAGE: usize = 256;
 
-/// The payload size at which a stream message is sent without adding more requests.
+/// Once the Raft requests batched into a gRPC message hold this many payload bytes, the message is
+/// sent without adding more.
 const MESSAGE_BYTES_TARGET: usize = 1024 * 1024;
 
 /// The maximum number of outstanding requests on one append stream.

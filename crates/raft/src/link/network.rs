@@ -38,8 +38,9 @@ use crate::config::{Snapshot, TypeConfig, Vote};
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// How long an append stream waits for a dead follower before it fails and openraft restarts it.
-/// While it waits, the stream prevents the log from being purged.
+/// How long the leader's append stream waits for a dead follower to return. The stream then fails
+/// and openraft restarts it. The wait is bounded because a waiting stream prevents old log entries
+/// from being deleted.
 const DEAD_FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of snapshot bytes in one message.

@@ -174,8 +174,9 @@ impl Peer {
         self.observed.locked().advertised = Some(address.to_owned());
     }
 
-    /// Picks the address for a connection attempt, alternating between the registered and the
-    /// advertised address.
+    /// Picks the address for a connection attempt. Attempts alternate between the address in the
+    /// broker registry and the one that the peer advertised when it connected to us, since either
+    /// may be out of date.
     fn pick_address(&self, registered: String, tries: u32) -> String {
         self.observed.locked().advertised.clone().filter(|_| tries % 2 == 1).unwrap_or(registered)
     }
@@ -291,10 +292,11 @@ impl Peer {
                 let probe = control.call(Vec::new(), RequestBody::Probe(probe));
                 match timeout(probing.missed, probe).await {
                     Ok(Ok(response)) => self.record_probe(&response, run),
-                    // The stream has ended. The `select!` below handles that.
+                    // The probe failed because its stream has ended. The `select!` below notices
+                    // that and closes the connection.
                     Ok(Err(_)) => {}
-                    // The timer fired late, so this process was paused. The response may be waiting
-                    // unread.
+                    // The timeout fired much too late, so this process itself was paused. Don't
+                    // blame the peer: its response may be waiting unread.
                     Err(_) if asked.elapsed() > probing.missed * 3 / 2 => {}
                     Err(_) => {
                         let heard = control.last_heard().max(appends.last_heard());
@@ -315,8 +317,8 @@ impl Peer {
         self.connection.send_replace(None);
         control.close();
         appends.close();
-        // A broken connection doesn't prove that the peer is dead. The next connection attempt
-        // decides.
+        // A broken connection doesn't prove that the peer is dead. The peer is marked dead if the
+        // next connection attempt fails too.
     }
 
     /// Whether the peer's last probe response reported a nearly full disk.
@@ -393,8 +395,8 @@ impl Peer {
             last.elapsed() >= wait_max
         };
         let is_cut_off = self.sinks.reachability.reported_us_unreachable(self.node) > heard;
-        // If there is no connection, the attempt in progress will soon show whether the peer is
-        // dead.
+        // A missing connection alone doesn't count as a failure: the reconnect in progress will
+        // soon show whether the peer is dead.
         has_died || is_cut_off || self.connection().is_some_and(is_silent)
     }
 

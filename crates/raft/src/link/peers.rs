@@ -24,7 +24,7 @@ use crate::throttle::learners::LearnerThrottle;
 /// registered brokers.
 const UNREGISTERED_MAX: usize = 1024;
 
-/// How long a peer may take to accept a request to campaign.
+/// How long a peer may take to respond when this node asks it to start an election.
 pub(crate) const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The status of every peer.
@@ -65,7 +65,8 @@ pub(crate) fn panic_among(tasks: &mut JoinSet<()>) -> Option<String> {
 }
 
 impl Peers {
-    /// Creates an empty set. The receiver yields a node id for every peer failure.
+    /// Creates an empty set of peers, and a channel that yields a peer's node id each time that the
+    /// peer fails.
     pub(crate) fn new(
         me: NodeId,
         cluster_id: String,

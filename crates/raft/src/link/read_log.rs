@@ -43,8 +43,9 @@ async fn within<T>(wait_max: Duration, message: impl Future<Output = T>) -> Resu
 /// The sending end of a response stream.
 type ResponseSender = mpsc::Sender<Result<v1::ReadLogResponse, Status>>;
 
-/// Serves one call from `log`, holding `permit` until the response is sent. A request without an
-/// end index needs a `handler`, to confirm that this replica is the leader.
+/// Streams the requested entries of `log` to another replica. `permit` counts against the limit on
+/// concurrent `ReadLog` calls until all are sent. Only the leader may serve a request without an
+/// end index, so such a request needs a `handler` to confirm that this replica leads.
 pub(super) fn serve(
     handler: Option<Arc<dyn RequestHandler>>,
     log: Arc<Log>,
@@ -126,7 +127,8 @@ async fn load(
         entries.into_iter().map(entry_out).collect::<Result<_, log::Error>>()
     });
     read.await?.map_err(|err| match err {
-        // The caller must be able to tell purged entries from other failures.
+        // Use a separate status code for deleted entries, so that the requesting replica can tell
+        // them from other failures.
         log::Error::Purged { .. } => Status::out_of_range(err.to_string()),
         _ => Status::internal(err.to_string()),
     })
@@ -181,7 +183,7 @@ pub(crate) struct LogStream {
     pub(crate) start: Option<Checkpoint>,
     /// The first index of the source log.
     pub(crate) first: LogIndex,
-    /// The index after the last entry.
+    /// The index after the last entry that the source replica will send.
     pub(crate) end: LogIndex,
     /// The offset up to which the source log is compacted.
     pub(crate) compacted_to: Offset,

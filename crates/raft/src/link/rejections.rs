@@ -21,7 +21,8 @@ impl PreVoteRejections {
         self.0.locked().clear();
     }
 
-    /// Whether the `live` voters that have not rejected the pre-vote are too few for a majority.
+    /// Whether the pre-vote can no longer succeed: the `live` voters that have not rejected it are
+    /// too few for a majority of `voters`.
     pub(crate) fn leave_no_majority(
         &self,
         voters: &BTreeSet<NodeId>,

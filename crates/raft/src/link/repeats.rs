@@ -10,10 +10,12 @@ use tokio::time::sleep;
 
 use super::session::Queued;
 
-/// The delays of the duplicates, used in rotation.
+/// How long to wait before sending a duplicate request, in milliseconds. Successive duplicates
+/// cycle through these values.
 const DELAYS_MS: [u64; 7] = [1, 400, 5, 3_000, 30, 1_000, 100];
 
-/// Sends `request` again later on `stream`, whose responses are ignored.
+/// If fault injection calls for a duplicate, sends `request` again after a delay. The duplicate
+/// uses the stream id `stream`, whose responses are ignored.
 pub(super) fn repeat(queue: &mpsc::UnboundedSender<Queued>, request: &RaftRequest, stream: u64) {
     let is_asked =
         !matches!(request.body, Some(RequestBody::End(_) | RequestBody::Probe(_)) | None);

@@ -117,7 +117,8 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// neither side has a majority.
     fn is_clock_suspect(&self) -> bool;
 
-    /// Whether the disk is nearly full or hangs, or the metadata replica has failed.
+    /// Whether this node has a storage problem: its disk is nearly full or hangs, or its metadata
+    /// replica has failed.
     fn is_low_on_space(&self) -> bool;
 
     /// The state of this node's disk.
@@ -133,7 +134,8 @@ pub trait Introduce: Send + Sync + fmt::Debug + 'static {
 /// The gRPC service for Raft traffic between brokers.
 #[derive(Clone, Debug)]
 pub struct RaftServer {
-    /// The node's id, its cluster's id and the node. `None` until the broker has joined a cluster.
+    /// The local node's id, its cluster's id, and the node that handles the requests. `None` until
+    /// the broker has joined a cluster.
     node: Option<(NodeId, String, Arc<dyn Host>)>,
     introduce: Arc<dyn Introduce>,
     /// A random id chosen at startup, which lets peers tell a restart from a broken connection.
@@ -165,7 +167,8 @@ impl RaftServer {
         Self { node: Some((me, cluster_id, groups)), introduce, run, stopped, log_reads }
     }
 
-    /// Serves one `Exchange` call, independently of how its messages were decoded.
+    /// Serves one `Exchange` call, the long-lived gRPC stream on which a peer sends the Raft
+    /// requests of all Raft groups. `incoming` may be any stream of already decoded messages.
     ///
     /// # Errors
     /// The caller addressed another cluster or node, or is fenced, or this broker has not joined a
@@ -193,7 +196,8 @@ impl RaftServer {
             loop {
                 let message = tokio::select! {
                     biased;
-                    // This also ends if the node is dropped, because the node owns the sender.
+                    // This branch also fires if the node is dropped without being stopped, because
+                    // that closes the `stopped` channel.
                     _ = stopped.wait_for(|stopped| *stopped) => return,
                     message = incoming.next() => message,
                 };
@@ -340,7 +344,7 @@ pub(super) fn not_here(group: RaftGroupId) -> String {
     format!("this broker has no open replica of {group}")
 }
 
-/// Batches responses into stream messages.
+/// Batches the queued Raft responses into gRPC messages to the peer, until either channel closes.
 async fn gather(
     mut receiver: mpsc::UnboundedReceiver<RaftResponse>,
     messages: mpsc::Sender<Result<ExchangeResponse, Status>>,

@@ -75,8 +75,9 @@ impl Session {
         channel: Channel,
         hello: StreamHello,
     ) -> Result<Arc<Self>, tonic::Status> {
-        // `budget` bounds the queued entries to `LINK_BYTES_MAX`. Other requests are small, and if
-        // the queue stops draining, the probes time out and the connection is closed.
+        // This queue needs no bound of its own. `budget` limits the queued log entries to
+        // `LINK_BYTES_MAX` bytes, and other requests are small. If the queue stops draining, the
+        // liveness probes time out and the connection is closed.
         let (queue, queued) = mpsc::unbounded_channel();
         let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
         let first = ExchangeRequest { hello: Some(hello), requests: Vec::new() };
@@ -178,10 +179,11 @@ impl Drop for Session {
     }
 }
 
-/// Delivers responses to their waiters. It holds the session weakly, so that dropping the last
-/// handle closes the stream.
+/// Delivers each of the peer's responses to the caller that waits for it. This task holds only a
+/// weak reference to the session, so that dropping the last handle closes the stream.
 async fn read(session: Weak<Session>, mut responses: tonic::Streaming<ExchangeResponse>) {
-    // Waiters treat a stream error and a clean close the same way.
+    // Stop on a stream error as on a clean close: either way, the waiting callers only need to know
+    // that the connection is lost.
     while let Some(Ok(message)) = responses.next().await {
         let Some(session) = session.upgrade() else { return };
         *session.last_heard.locked() = Instant::now();
@@ -230,7 +232,8 @@ async fn write(
     }
 }
 
-/// A stream id that is unregistered on drop.
+/// A stream id for which a caller awaits responses. Dropping it removes the caller from the
+/// session, so that later responses with this id are discarded.
 #[derive(Debug)]
 struct Registered {
     session: Arc<Session>,

@@ -14,7 +14,7 @@ use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp}
 use crate::config::{Entry, LogId, Payload, Proposal, Records, TypeConfig, Vote, log_id, position};
 use crate::store::membership_codec;
 
-/// The entry kind that marks a compacted records entry on the wire.
+/// The value of the protobuf `kind` field for an entry whose record batches have been compacted.
 pub(super) const COMPACTED: u32 = 4;
 
 /// A message that violates the protocol.
@@ -123,7 +123,7 @@ fn entry_out(entry: Entry) -> v1::RaftEntry {
     }
 }
 
-/// Converts the original size and checksum of a batch in a compacted entry.
+/// Converts the size and checksum that a batch had before compaction to protobuf.
 pub(super) const fn part_out(part: &log::Part) -> v1::RaftPart {
     v1::RaftPart { bytes: part.bytes, crc: part.crc }
 }

@@ -35,7 +35,8 @@ pub enum Bootstrap {
 /// doubles with each attempt.
 const FIRST_ELECTION_PAUSE: Duration = Duration::from_millis(20);
 
-/// The number of quick attempts at the first election.
+/// How many times a new Raft group's designated leader tries the first election in quick
+/// succession, before it retries at a slower pace.
 const FIRST_ELECTION_TRIES: u32 = 6;
 
 /// How long a newly opened replica waits for a leader before it campaigns: the initial wait, the
@@ -58,8 +59,8 @@ pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Res
         return Ok(());
     }
     let (done, written) = completion::channel();
-    // Fail on a full disk instead of waiting for space, because other work is waiting for our
-    // caller. The caller will retry.
+    // Fail on a full disk instead of waiting for space, which would block other work that waits for
+    // this replica to open. Opening the replica is retried later.
     log.set_wait_on_full_disk(false);
     log.append(vec![first], done).map_err(io::Error::other)?;
     written.await?;
@@ -79,8 +80,9 @@ pub(super) async fn run_first_election(replica: Replica) {
     campaign_while_leaderless(replica).await;
 }
 
-/// Campaigns until there is a leader. When all voters restart together, no leader failure triggers
-/// a fast failover, and the election timeouts are long.
+/// Campaigns until there is a leader. This speeds up the election after all voters restart
+/// together: no replica then sees a leader fail, so none starts a fast failover, and the regular
+/// election timeouts are long.
 pub(super) async fn campaign_while_leaderless(replica: Replica) {
     let before = replica.voters().iter().take_while(|voter| **voter != replica.me).count();
     let first = LEADERLESS_FIRST + LEADERLESS_STEP * before as u32;
@@ -100,8 +102,8 @@ async fn campaign(
         if timeout(pause, elected).await.is_ok() {
             return;
         }
-        // A candidate that we just voted for may already have won. Another election would depose
-        // it.
+        // Skip this attempt if, among other reasons, we have just voted for a candidate. That
+        // candidate may already have won, and another election would depose it.
         if !wants() || replica.may_campaign().is_err() || replica.is_electing() {
             continue;
         }

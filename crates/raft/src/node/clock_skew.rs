@@ -22,10 +22,12 @@ use crate::link::peers::Peers;
 /// be wrong by that much more.
 const SKEW_MAX_MS: i64 = 60 * 60 * 1000;
 
-/// How long a comparison is cached. It expires because clocks also drift slowly.
+/// How long the result of comparing the brokers' clocks is cached. It must expire even if no clock
+/// jumps, because clocks also drift apart slowly.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A jump of the local clock by this much invalidates the cached comparison.
+/// If the local clock jumps by this many milliseconds, the brokers' clocks are compared again
+/// instead of using the cached result.
 const JUMP_MS: i64 = 60 * 1000;
 
 /// How one broker's clock compares with the clocks of all brokers.

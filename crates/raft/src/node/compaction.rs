@@ -27,7 +27,7 @@ use crate::partition::settings::LatestConfigs;
 use crate::store::suspect::Suspect;
 use crate::throttle::Throttle;
 
-/// The number of bytes read per step.
+/// The number of log bytes that compaction reads at a time.
 const STEP_BYTES: usize = 512 * 1024;
 
 /// The maximum decompressed size of a batch that compaction rewrites. Larger batches are left
@@ -64,7 +64,7 @@ enum ReplicaProgress {
     Compacted,
     /// At least one replica has not compacted that far yet.
     Lagging,
-    /// Some replicas could not be asked.
+    /// Some replicas are down or did not respond, so their progress is unknown.
     Unknown,
 }
 
@@ -127,7 +127,8 @@ impl Shared {
         if to.is_none() && mature_to.is_none() && tombstones_to.is_none() {
             return;
         }
-        // Compaction is irreversible, so check the policy against the latest metadata.
+        // Compaction is irreversible, so first confirm with the latest metadata that the topic's
+        // compaction policy has not changed.
         if configs.of(partition).await.is_none_or(|configs| configs.compaction != Some(*policy)) {
             return;
         }

@@ -17,8 +17,8 @@ use tracing::{error, info, warn};
 use super::Shared;
 use crate::store::disk_space::DiskSpace;
 
-/// The interval between checks. With a longer interval, more is written before low space is
-/// noticed, and blocked writes are retried later.
+/// The interval between checks of the disk's free space. With a longer interval, more is written
+/// before low space is noticed, and writes that wait for space are retried later.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval between checks while there is enough space and the node is not writing. Only other
@@ -39,7 +39,8 @@ struct Oldest {
 }
 
 impl Oldest {
-    /// Records the current oldest flush, and returns whether the disk hangs.
+    /// Records `number`, the id of the oldest unfinished flush, if there is one. Returns whether
+    /// the disk hangs, that is, whether the same flush has been the oldest for `HANGS_AFTER`.
     fn update(&mut self, number: Option<u64>) -> bool {
         if number.is_none() || number != self.number {
             *self = Self { number, since: Instant::now() };

@@ -89,7 +89,7 @@ struct Shared {
     /// The Raft groups under repair. Two concurrent repairs would corrupt the directory.
     repairing: Mutex<BTreeSet<RaftGroupId>>,
     behind: CatchUpLogs,
-    /// Serializes opening, closing and deleting each replica.
+    /// One lock per Raft group, so that opening, closing and deleting its replica never overlap.
     replica_locks: ReplicaLocks,
     log_creator: Arc<LogCreator>,
     stopped: watch::Sender<bool>,
@@ -124,7 +124,8 @@ impl Hosted {
     }
 }
 
-/// The kind of a Raft group, with its public handle.
+/// The kind of Raft group that a replica belongs to. For a partition or a coordinator, it also
+/// holds the handle through which the broker uses the replica.
 #[derive(Debug)]
 enum Kind {
     Metadata,
@@ -238,7 +239,8 @@ impl Node {
     /// Sets the source of the latest partition configurations. Without one, each partition uses the
     /// configuration that it was last given.
     pub fn set_configs(&self, configs: Arc<dyn Configs>) {
-        // This is called once, at startup.
+        // Setting the source fails only on a second call, and the broker calls this once, at
+        // startup.
         let _ = self.shared.configs.set(configs);
     }
 

@@ -174,8 +174,8 @@ impl Node {
         self.shared.votes.get(group).is_some_and(|record| !record.deleted)
     }
 
-    /// Discards the votes of deleted replicas whose Raft groups, according to `is_gone`, will never
-    /// exist again.
+    /// Discards the Raft votes that are still stored for deleted replicas, if `is_gone` says that
+    /// their Raft group will never exist again.
     pub fn forget(&self, is_gone: impl Fn(RaftGroupId) -> bool) {
         self.shared.votes.forget(is_gone);
     }
@@ -202,21 +202,23 @@ impl Node {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         self.close_group(group).await;
-        // A repair in progress has the log open, so exclude repairs.
+        // Take the repair lock, so that we don't delete a log that a repair has open. If a repair
+        // is in progress, the deletion fails.
         let repair_guard = RepairGuard::take(&self.shared, group);
         let _repair_guard = repair_guard.map_err(|err| io::Error::other(err.to_string()))?;
         self.close_catch_up_log(group).await?;
         let env = self.log_env();
         if env.votes.get(group).is_none() {
-            // The node was assigned a replica but never created it, so there is nothing to delete.
-            // A directory without a vote record is unexpected and is handled below.
+            // `votes.log` has no record of the replica. If it has no directory either, it was
+            // assigned to this node but never created, so there is nothing to delete.
             let (disk, data) = (Arc::clone(&env.disk), env.data.clone());
             let dir = data.join(group.to_string());
             if !self.shared.blocking(move || disk.exists(&dir)).await?? {
                 return Ok(());
             }
         }
-        // Record the deletion first, so that a half-deleted directory is never opened as a replica.
+        // Record the deletion in `votes.log` before removing any files, so that a half-deleted
+        // directory is never opened as a replica after a crash.
         let (done, deleted) = completion::channel();
         self.shared.votes.give_up(group, released, done);
         deleted.await?;
@@ -293,8 +295,8 @@ impl Node {
     ) -> BoxFuture<'_, Result<Replica, Error>> {
         Box::pin(async move {
             let shared = &self.shared;
-            // Never bootstrap a replica that this node has had before, even if stale metadata says
-            // to.
+            // Never write the initial membership if this node has had a replica of the Raft group
+            // before, even if stale metadata says that the Raft group is new.
             let was_here = shared.votes.get(group).is_some_and(|record| {
                 record.deleted || record.owed > LogIndex::ZERO || record.vote.is_some()
             });
@@ -330,8 +332,8 @@ impl Node {
             let (damage, timers) = (Arc::clone(&store.damage), Arc::clone(&store.timers));
             let raft: Raft<TypeConfig, Applier> =
                 Raft::new(me, settings, network, store, applier).await.map_err(|err| {
-                    // openraft reads entries that log recovery skipped, so it can be the first to
-                    // find corruption.
+                    // On startup, openraft reads entries that were not verified when the log was
+                    // opened, so it can be the first to find corruption.
                     match damage.get().cloned() {
                         Some(reason) => self.count_corruption(group, reason),
                         None => Error::Engine { group, reason: err.to_string() },
@@ -402,15 +404,16 @@ impl Node {
         }
     }
 
-    /// Counts corruption that prevents a replica from opening. The repair is often so quick that
-    /// monitoring sees only this counter.
+    /// Counts corruption that prevents a replica from opening, and returns the error that
+    /// quarantines the replica. The repair is often so quick that the count is the only trace that
+    /// monitoring sees.
     fn count_corruption(&self, group: RaftGroupId, reason: String) -> Error {
         self.shared.scrubber.counters.found();
         Error::Quarantined { group, reason, is_repairable: true }
     }
 }
 
-/// Logs and counts the repairs that recovery made to a log.
+/// Logs and counts any repairs that were made while a log was being opened, and returns the log.
 fn report_recovery(opened: log::Opened, counters: &scrub::Counters) -> Arc<Log> {
     let group = opened.log.group();
     if opened.torn_bytes > 0 {

@@ -90,8 +90,8 @@ impl Node {
         self.shared.skewed_clocks()
     }
 
-    /// Returns the nodes that have reported that they are unfit to lead, possibly including this
-    /// one.
+    /// Returns the nodes that should not lead, because they reported a storage problem or a clock
+    /// that may be wrong. This node may be among them.
     #[must_use]
     pub fn unfit_to_lead(&self) -> BTreeSet<NodeId> {
         let me = (!self.should_lead()).then_some(self.id());

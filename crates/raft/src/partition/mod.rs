@@ -66,7 +66,7 @@ pub struct Partition {
     pub(crate) background: Arc<BackgroundThrottle>,
 }
 
-/// The result of a queued batch. Dropping it does not cancel the append.
+/// A future for the result of appending a queued batch. Dropping it does not cancel the append.
 #[derive(Debug)]
 pub struct PendingAppend(oneshot::Receiver<Result<Appended, ProposeError>>);
 

@@ -15,8 +15,8 @@ impl Partition {
     /// irreversible, so the leader checks it against the latest configuration from `latest`.
     pub(crate) async fn retain(&self, latest: &LatestConfigs, here: Timestamp) {
         let (config, log) = (self.config(), &self.replica.log);
-        // A segment rolls only with the next entry. In an idle partition, the leader must append
-        // that entry itself.
+        // Mark the active segment to be rolled if it has expired. The roll happens only when the
+        // next entry is appended, so in an idle partition the leader must append an entry itself.
         let lag_max = config.compaction.and_then(|policy| policy.lag_max);
         let age = config.retention.into_iter().chain(lag_max).min();
         let lacks_entry = age.is_some_and(|age| log.roll_expired(age, here));
@@ -80,7 +80,8 @@ impl Partition {
             (Some(retention), None) if oldest != 0 => {
                 oldest.saturating_add(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX))
             }
-            // A compacted log keeps old segments forever, so use the newest closed one.
+            // A compacted log keeps old segments forever, so the oldest one says little about the
+            // current time. Use the append time of the newest closed segment.
             (None, Some(_)) => {
                 let latest = segments.iter().rev().nth(1).or(segments.last());
                 latest.map_or(0, |segment| segment.append_time.0)

@@ -71,17 +71,20 @@ const REFRESH_AGE_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct LatestConfigs {
     configs: Option<Arc<dyn Configs>>,
-    /// Whether the last refresh succeeded, and when it began.
+    /// Whether the last attempt to bring this node's metadata up to date succeeded, and when it
+    /// began. `None` before the first attempt.
     refreshed: tokio::sync::Mutex<Option<(bool, Instant)>>,
 }
 
 impl LatestConfigs {
-    /// Without `configs`, each partition uses the configuration that it was last given.
+    /// Looks up partition configurations in `configs`. If that is `None`, each partition uses the
+    /// configuration that it was last given.
     pub(crate) fn new(configs: Option<Arc<dyn Configs>>) -> Self {
         Self { configs, refreshed: tokio::sync::Mutex::default() }
     }
 
-    /// Returns the latest configuration of `partition`, or `None` if it cannot be confirmed.
+    /// Returns the latest configuration of `partition`. Returns `None` if this node cannot confirm
+    /// that its metadata is up to date, or the partition no longer exists.
     pub(crate) async fn of(&self, partition: &Partition) -> Option<PartitionConfig> {
         let Some(configs) = &self.configs else { return Some(partition.config()) };
         let mut refreshed = self.refreshed.lock().await;

@@ -18,7 +18,8 @@ use tracing::{info, warn};
 use super::{Replica, torn_tail};
 use crate::config::{Vote, position};
 
-/// How often a replica checks whether it has caught up.
+/// How often a replica that may have lost acked entries checks whether it has them again, so that
+/// it may take part in elections.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The log positions that a replica must catch up to, because it may have lost entries that it
@@ -31,7 +32,8 @@ struct Missing {
     /// If this node had a replica of the Raft group before: the index of the membership change that
     /// removed it. Otherwise 0.
     removed_at: LogIndex,
-    /// The last acked entry, if the disk has lost it.
+    /// The position of the last entry that this replica acked to the leader, if the disk has since
+    /// lost that entry.
     lost: Option<LogPosition>,
     /// If an incomplete write was cut from this log at startup: the position that a candidate's log
     /// must reach to get this replica's vote. See [`torn_tail`].
@@ -39,7 +41,8 @@ struct Missing {
 }
 
 impl Missing {
-    /// Fails if the replica was recreated and has not yet caught up to where it was removed.
+    /// Fails if this replica replaces a deleted one on the same node, and its log has not yet
+    /// reached the membership change that removed the old replica.
     fn check_recreated(&self, log: &Log) -> Result<(), String> {
         if log.has_reached(self.removed_at) || canary!(ForgottenLogVotes) {
             return Ok(());
@@ -57,7 +60,8 @@ impl Missing {
             return Err("this replica discarded an incomplete write at the end of its log, and may have acked those entries".to_owned());
         }
         match self.lost {
-            // A candidate that has the lost entry also has every committed entry before it.
+            // Reject the candidate if neither its log nor ours has the lost entry. A log that has
+            // that entry also has every committed entry before it.
             Some(lost) if log.last() < Some(lost) && last < Some(lost) => {
                 Err(format!("this replica's disk lost acked entries up to index {}", lost.index))
             }
@@ -100,7 +104,8 @@ impl CatchUpBarrier {
         (log.last() < Some(lost)).then_some(lost.index)
     }
 
-    /// Fails if the replica was recreated and has not yet caught up to where it was removed.
+    /// Fails if this replica replaces a deleted one on the same node, and its log has not yet
+    /// reached the membership change that removed the old replica.
     pub(super) fn check_recreated(&self, log: &Log) -> Result<(), String> {
         self.0.locked().check_recreated(log)
     }
@@ -167,8 +172,9 @@ impl Replica {
                     // more lost entries and disable elections, and we would undo that.
                     let mut missing = barrier.0.locked();
                     if missing.allows(&log, log.last()).is_ok() {
-                        // Forget the lost positions. If a later leader truncates the entries there,
-                        // they were never committed.
+                        // The log has caught up, so lift the restrictions for good. If a later
+                        // leader truncates these entries, they were never committed and need no
+                        // protection.
                         (missing.lost, missing.required) = (None, None);
                         info!(group = %log.group(), "replica has caught up and takes part in elections again");
                         raft.runtime_config().elect(true);

@@ -61,14 +61,14 @@ pub(super) struct Failover {
     resigned: AtomicU64,
     /// Held while this replica attempts a failover.
     attempt: tokio::sync::Mutex<()>,
-    /// Restarts the attempt in progress when a peer dies or returns.
+    /// Notified when a peer dies or returns, to restart the failover attempt in progress.
     retry: Notify,
 }
 
 /// The votes that this replica has recently cast, for itself or others.
 #[derive(Debug, Default)]
 struct Election {
-    /// The number of votes that are not durable yet.
+    /// The number of this replica's votes that are still being written to disk.
     open: usize,
     /// When the last vote was cast, and the deadline for the winner to announce itself.
     cast: Option<(Instant, Instant)>,
@@ -131,7 +131,8 @@ impl Failover {
         self.resigned.load(Ordering::Relaxed) >= term.0
     }
 
-    /// Records that this replica is about to vote.
+    /// Records that this replica is about to vote in an election. The vote counts as in progress
+    /// until the returned guard is dropped.
     pub(super) fn vote(self: &Arc<Self>) -> Voting {
         self.election.locked().open += 1;
         Voting { failover: Arc::clone(self), began: Instant::now() }
@@ -175,8 +176,9 @@ impl Replica {
         self.lacks_leader(self.me)
     }
 
-    /// Returns the number of live voters whose turn comes before this node's, or `None` if it is
-    /// not a voter.
+    /// Returns how many live voters should try to replace the lost leader before this node does, or
+    /// `None` if this node is not a voter. Voters take turns in node id order, starting after the
+    /// lost leader.
     fn rank(&self) -> Option<u32> {
         let (gone, live) = (self.leadership.borrow().leader, self.failover.peers.live());
         let voters = Vec::from_iter(self.voters());
@@ -187,8 +189,8 @@ impl Replica {
         in_line.position(|voter| *voter == self.me).map(|rank| rank as u32)
     }
 
-    /// Attempts a failover. The second voter in line waits for `step` first, the third for twice
-    /// that, and so on.
+    /// Tries to replace a lost leader. The voters take turns, so that they don't split the vote:
+    /// the second in line waits for `step`, the third for twice that, and so on.
     pub(crate) fn take_over(&self, step: Duration) -> BoxFuture<'static, ()> {
         Box::pin(self.clone().fail_over(step))
     }
@@ -220,7 +222,8 @@ impl Replica {
             wait = pause;
             if !self.is_electing() {
                 match self.campaign_if_supported().await {
-                    // Stagger the retries, in case this election fails.
+                    // We have started an election. If it fails, each voter retries after a
+                    // different delay, so that they don't split the vote.
                     Ok(true) => wait = WINNER_TIMEOUT + step * rank,
                     Ok(false) => {}
                     Err(_stopped) => return,
@@ -317,7 +320,8 @@ impl Replica {
         let request = TransferLeaderRequest::new(vote, self.me, None);
         let response = self.raft.handle_transfer_leader(request).await;
         response.map_err(|err| err.to_string())?.map_err(|err| err.to_string())?;
-        // openraft handles this query only after it has saved the new vote.
+        // Wait until our vote for ourselves is on disk: openraft responds to this query only after
+        // it has saved the vote.
         self.current_vote().await?;
         voting.cast();
         Ok(())

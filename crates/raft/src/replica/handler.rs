@@ -25,8 +25,8 @@ impl RequestHandler for Replica {
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
         let (quiescence, failover) = (Arc::clone(&self.quiescence), Arc::clone(&self.failover));
-        // End the stream on close, so that it doesn't swallow requests meant for a reopened
-        // replica.
+        // End the stream of append requests when this replica closes. Otherwise it would keep
+        // consuming requests that are meant for the replica once it is reopened.
         let mut closing = self.closing.subscribe();
         let closed = Box::pin(async move { drop(closing.wait_for(|closing| *closing).await) });
         // Any append, even an empty heartbeat, shows that the leader is alive and awake.
@@ -127,7 +127,8 @@ impl RequestHandler for Replica {
         Box::pin(async move {
             replica.linearize().await.map_err(|err| err.to_string())?;
             let vote = replica.current_vote().await?;
-            // A leader of a later term may have contacted us since the confirmation.
+            // Check that we still lead: a leader of a later term may have contacted us since the
+            // quorum confirmed our leadership.
             let leads = vote.leader_id.voted_for == replica.me && vote.is_committed();
             if leads { Ok(vote) } else { Err("this broker is no longer the leader".to_owned()) }
         })

@@ -52,10 +52,11 @@ pub struct Leadership {
 /// steps down by itself when it loses its quorum.
 const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// How often a leader checks its quorum.
+/// How often a leader checks that a quorum has responded to it recently.
 const QUORUM_CHECK: Duration = Duration::from_millis(250);
 
-/// How often a new leader checks whether it is ready, during its first `QUORUM_SILENCE_MAX`.
+/// How often a newly elected leader checks whether it can serve clients yet. If it still cannot
+/// after `QUORUM_SILENCE_MAX`, it checks only every `QUORUM_CHECK`.
 const READY_CHECK: Duration = Duration::from_millis(10);
 
 /// Publishes leadership changes until openraft stops. If it failed while this replica was the
@@ -71,7 +72,8 @@ pub(crate) async fn track_leadership(
     let (me, mut server) = (*raft.node_id(), raft.server_metrics());
     let mut quiescence_changes = quiescence.changes();
     let mut since = Instant::now();
-    // Check twice per election timeout, so that paused timers resume before an election is due.
+    // A follower pauses its election timer while it hears from its leader. Check for silence twice
+    // per election timeout, so that the timer resumes before an election is due.
     let check_every = Duration::from_millis(raft.config().election_timeout_min) / 2;
     loop {
         let now = observe(&raft, &latest(&server, Clone::clone), &progress, &quiescence, me);
@@ -105,7 +107,8 @@ pub(crate) async fn track_leadership(
         tokio::select! {
             biased;
             changed = server.changed() => if changed.is_err() { break },
-            // A new leader becomes ready when it has applied its first entry.
+            // Watch the applied state, because a new leader can serve clients only after it has
+            // applied an entry of its own term.
             changed = progress.changed(), if leads && !now.ready => if changed.is_err() { break },
             // Poll, because openraft sends no notification when a quorum acks. A quiesced (idle)
             // leader needn't poll: it is woken if its followers stop responding to the node's
@@ -122,7 +125,7 @@ pub(crate) async fn track_leadership(
     // Leave the quiesced state, so that the node's heartbeats for idle Raft groups no longer report
     // this stopped replica as healthy.
     quiescence.wake();
-    // openraft's final state is visible only after it has closed the channel.
+    // Wait for openraft to close its metrics channel. Only then can we read why it stopped.
     while server.changed().await.is_ok() {}
     let Some(failure) = failure(&raft) else { return Vec::new() };
     error!(%group, failure, "replica failed and is offline");
@@ -171,7 +174,7 @@ fn observe(
         let silent = acked.map(|at| at.elapsed()).into_iter().chain(by_heartbeats).min();
         silent.is_some_and(|silent| silent < QUORUM_SILENCE_MAX)
     };
-    // A sole voter is its own quorum, and never receives an ack.
+    // A leader that is the only voter never receives an ack, but it forms a quorum by itself.
     let alone = || server.membership_config.voter_ids().eq([me]);
     let ready =
         role == Role::Leader && progress.borrow().term() == Some(term) && (heard() || alone());

@@ -71,7 +71,8 @@ pub(crate) struct Replica {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft<TypeConfig, Applier>,
     pub(crate) log: Arc<Log>,
-    /// Restricts elections until the log has regained the entries that it once acked.
+    /// If this replica may have lost entries that it acked, restricts its voting and campaigning
+    /// until its log has them again.
     barrier: Arc<CatchUpBarrier>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// Whether the replica is quiesced (idle, with its heartbeats and timers stopped).
@@ -121,8 +122,8 @@ impl Replica {
             track_leadership(Arc::downgrade(&log), group, raft.clone(), progress, tracked, sender);
         let (failover, closing) = (Arc::new(Failover::new(Arc::clone(&peers))), Arc::new(closing));
         tokio::spawn(async move {
-            // If openraft fails, the node stays alive, so the peers' probes won't trigger a
-            // failover.
+            // If openraft fails while this replica leads, ask another voter to take over. The node
+            // still responds to liveness probes, so the peers would not start a failover.
             ask_successor(group, following.await, &peers).await;
         });
         let (is_caught_up, barrier) = (barrier.may_campaign(&log), Arc::new(barrier));
@@ -151,8 +152,8 @@ impl Replica {
         latest(&self.raft.metrics(), Clone::clone)
     }
 
-    /// Returns the error that stopped openraft, if any. The leadership channel closes when it
-    /// stops.
+    /// Returns the error that stopped openraft, or `None` if it is still running or was shut down
+    /// on request. A closed leadership channel shows that openraft has stopped.
     pub(crate) fn failure(&self) -> Option<String> {
         let has_ended = self.leadership.has_changed().is_err();
         has_ended.then(|| failure(&self.raft)).flatten()
@@ -168,7 +169,8 @@ impl Replica {
         self.metrics().membership_config.membership().nodes().map(|(node, ())| *node).collect()
     }
 
-    /// Whether a quorum remains without `lost`. A joint membership needs a majority of both sets.
+    /// Whether the voters other than the `lost` nodes still form a quorum. During a membership
+    /// change (joint consensus), that takes a majority of both the old and the new voters.
     pub(crate) fn has_majority(&self, lost: &BTreeSet<NodeId>) -> bool {
         let metrics = self.metrics();
         let configs = metrics.membership_config.membership().get_joint_config();
@@ -184,7 +186,7 @@ impl Replica {
         })
     }
 
-    /// Purges the segments that are no longer needed.
+    /// Deletes the segments at the start of the log that the state machine no longer needs.
     pub(crate) fn clean(&self) -> BoxFuture<'static, ()> {
         if !self.log.has_closed() {
             return Box::pin(std::future::ready(()));

@@ -22,7 +22,8 @@ use super::{Rejected, Replica};
 use crate::config::Vote;
 use crate::link::wire;
 
-/// How long a voter may take to confirm, including the time to reconnect.
+/// How long a voter may take to confirm that this replica is still the leader, including the time
+/// to reconnect to that voter.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Lets concurrent reads share the heartbeat rounds that confirm leadership. One round runs at a
@@ -33,7 +34,7 @@ pub(super) struct Rounds {
     last: Arc<Mutex<Round>>,
 }
 
-/// The result of the last completed round.
+/// The result of the last completed round of heartbeats: whether a quorum confirmed the leader.
 #[derive(Debug, Default)]
 struct Round {
     number: u64,
@@ -41,8 +42,8 @@ struct Round {
 }
 
 impl Rounds {
-    /// Returns the result of a round that began after this call. Starts one with `ask` unless
-    /// another caller does.
+    /// Returns whether a quorum confirmed the leader in a round of heartbeats that began after this
+    /// call. Calls `ask` to run such a round, unless a concurrent caller runs one first.
     async fn share<F: Future<Output = Result<bool, String>> + Send + 'static>(
         self: &Arc<Self>,
         ask: impl FnOnce() -> F,
@@ -87,7 +88,8 @@ impl Replica {
         }
     }
 
-    /// Whether a quorum confirms this leader at some time after the call began.
+    /// Whether a quorum confirms, at some time after this call began, that this replica is still
+    /// the leader.
     pub(super) async fn is_confirmed(&self) -> Result<bool, String> {
         let ask = || {
             let replica = self.clone();
@@ -121,8 +123,9 @@ impl Replica {
         matches!(response.body, Some(ResponseBody::Append(_))).then_some(voter)
     }
 
-    /// Whether this replica and the voters that agree form a quorum. `ask` returns the voter if it
-    /// agrees.
+    /// Asks each other voter with `ask`, and returns whether the voters that agree, together with
+    /// this replica, form a quorum. `ask` resolves to the voter's id if it agrees, otherwise to
+    /// `None`.
     pub(super) async fn quorum_agrees<F: Future<Output = Option<NodeId>>>(
         &self,
         ask: impl Fn(NodeId) -> F,

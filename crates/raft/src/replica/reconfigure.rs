@@ -126,7 +126,8 @@ impl Replica {
             |node: &NodeId| matched(node).is_some_and(|matched| matched >= at.index);
         let live = |node: &NodeId| self.failover.peers.live().contains(node);
         let next = next(stored.membership(), target, self.me, lag, has_membership, live);
-        // Throttle new learners before replication to them starts.
+        // Register new learners with the rate limiter before adding them, so that replication to
+        // them is throttled from the start.
         self.failover.peers.learner_throttle.set_learners(self.group, term, next.learners(target));
         let change = match next {
             Next::Nothing => {
@@ -209,7 +210,8 @@ fn next(
     if target.contains(&me) {
         return Next::Vote(target.clone());
     }
-    // Pick the voter with the least lag: a live node's replica may be offline and never catch up.
+    // This leader is not in the target, so it must transfer leadership. Pick the target voter with
+    // the least lag, since a live node's replica may be offline and never catch up.
     match voters.intersection(target).filter(|node| live(node)).min_by_key(|node| lag(node)) {
         Some(successor) => Next::HandOver(*successor),
         // No live current voter is in the target. Add the new voters to the old ones first, then

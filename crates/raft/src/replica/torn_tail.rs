@@ -34,7 +34,8 @@ use crate::environment::executor::{self, Executor};
 use crate::link::wire;
 use crate::store::completion;
 
-/// The first pause between two polls of the other voters. It doubles up to the maximum.
+/// The initial pause before the other voters are asked again for their last log positions. It
+/// doubles each time, up to `POLL_PAUSE_MAX`.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -86,7 +87,8 @@ impl Replica {
         }
     }
 
-    /// Returns `None` if Raft has stopped.
+    /// Polls the other voters until this replica's log has every committed entry that the torn tail
+    /// may have held, or the wait times out. Returns `None` if openraft has stopped.
     async fn reach_required_position(&self, term: Term) -> Option<()> {
         let timeout = Duration::from_millis(self.raft.config().election_timeout_max);
         let wait_max = timeout * WAIT_ELECTION_TIMEOUTS;

@@ -81,9 +81,9 @@ impl Replica {
         if self.led_by_another(before.term).await {
             return Ok(());
         }
-        // With a hanging disk we cannot save our vote for the new leader, so we would never see it
-        // take over. If the target doesn't campaign, the followers will miss our heartbeats and
-        // elect another.
+        // If our disk hangs, don't wait any longer: we cannot save our vote for the new leader, so
+        // we would never see it take over. Should the target not campaign, the followers will
+        // notice that our heartbeats have stopped and elect a leader themselves.
         if *self.space.borrow() == DiskSpace::Hangs {
             return Ok(());
         }

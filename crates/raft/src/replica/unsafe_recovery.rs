@@ -32,8 +32,9 @@ impl Replica {
         })
     }
 
-    /// Performs an unsafe recovery and waits until this replica leads. Appends and commits a
-    /// membership of only this node at `at`, directly after `last`, as if `leader` had sent it.
+    /// Makes this replica the only member of its Raft group, and waits until it leads. It appends
+    /// and commits the new membership entry at position `at`, directly after its last entry `last`,
+    /// by passing openraft an append request that appears to come from `leader`.
     pub(crate) fn recover_alone(
         &self,
         leader: NodeId,
@@ -58,8 +59,8 @@ impl Replica {
             self.barrier.clear();
             let mut leadership = self.leadership.clone();
             for _ in 0..ELECTION_TRIES {
-                // This fails if openraft has just started an election by itself, which it will
-                // win anyway.
+                // Starting an election fails if openraft has just started one by itself. That is
+                // harmless, because the only voter wins either election.
                 if let Err(err) = self.campaign_now().await {
                     debug!(group = %self.group, err, "cannot start the election after an unsafe recovery");
                 }

@@ -36,12 +36,12 @@ pub(crate) trait Machine: Send + Sync + 'static {
     fn apply(&mut self, entry: &Entry) -> io::Result<Outcome>;
     /// Serializes the whole state.
     fn encode(&self) -> Vec<u8>;
-    /// Replaces the state with a serialized one.
+    /// Replaces the state machine's state with the one serialized in `bytes`, from a checkpoint.
     fn restore(&mut self, bytes: &[u8]) -> io::Result<()>;
     /// Makes the state visible to readers after a batch of entries was applied.
     fn publish(&mut self);
-    /// The first offset that must be retained. With `None`, everything before the newest checkpoint
-    /// may be purged.
+    /// The first offset that the log must keep. `None` means that the state machine needs no old
+    /// entries, so everything before the newest checkpoint may be deleted.
     fn retained_from(&self) -> Option<Offset> {
         None
     }
@@ -146,8 +146,8 @@ impl Applier {
         Ok(outcome)
     }
 
-    /// Returns the first index of the oldest segment that must be retained. Its checkpoint is the
-    /// next snapshot.
+    /// Returns the first index of the oldest segment that the log must keep. The checkpoint at the
+    /// start of that segment becomes the next Raft snapshot, so earlier segments can be deleted.
     fn snapshot_index(&self) -> Option<LogIndex> {
         let retained = self.machine.retained_from().filter(|_| !canary!(PurgeTakesRetained));
         let keep_from = retained.unwrap_or(Offset(u64::MAX));
@@ -261,7 +261,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let held =
             disk_space::retry_while_full(&*self.store.executor, self.log.group(), install).await?;
         if held {
-            // openraft treats the snapshot's position as durable once this returns.
+            // We kept our log, so wait until it is synced: once this function returns, openraft
+            // assumes that everything up to the snapshot's position is durable.
             let (done, flushed) = completion::channel();
             self.log.after_flush(done);
             flushed.await?;
@@ -311,10 +312,11 @@ fn find_start(log: &Log, wanted: Option<LogIndex>) -> Result<Option<Checkpoint>,
     }
 }
 
-/// Returns a checkpoint that was read in advance, because an error while building a snapshot would
-/// stop openraft.
+/// openraft's snapshot builder. It only hands over a checkpoint that was read in advance, because a
+/// read error while building the snapshot would stop openraft.
 pub(crate) struct Builder {
-    /// Taken by the first call to `build_snapshot`.
+    /// The result of reading the checkpoint. The first call to `build_snapshot` takes it, leaving
+    /// `None`.
     start: Option<io::Result<Option<Checkpoint>>>,
     snapshot: Arc<Mutex<Option<Current>>>,
 }
@@ -323,8 +325,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = Checkpoint;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        // This should not happen: cleaning triggers a snapshot only if a checkpoint exists, and a
-        // follower needs one only after a purge.
+        // The checkpoint should never be missing. Log cleaning asks for a snapshot only if a
+        // checkpoint exists, and a follower needs a snapshot only after the entries before a
+        // checkpoint were deleted.
         let missing =
             || io::Error::other("cannot build a snapshot: the log has no snapshot file yet");
         failpoint!("replica", "snapshot", Before);

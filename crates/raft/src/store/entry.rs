@@ -10,8 +10,8 @@ use tidelog_types::Timestamp;
 use super::membership_codec;
 use crate::config::{Entry, Payload, Proposal, Records};
 
-/// Converts an entry for appending. Its records must be in memory, as they are when proposed or
-/// received.
+/// Converts an openraft entry to the form that the log appends. Its record batches must be in
+/// memory, as they are in an entry that was just proposed or received from the leader.
 pub(crate) fn into_new(entry: Entry) -> io::Result<log::NewEntry> {
     let position = entry.position();
     let expect_chain = entry.expect_chain;
@@ -25,7 +25,8 @@ pub(crate) fn into_new(entry: Entry) -> io::Result<log::NewEntry> {
         original: None,
     };
     Ok(match entry.payload {
-        // The log raises an append time to that of the previous entry, so zero means "unchanged".
+        // No-op and membership entries have no time of their own, so pass zero. The log never lets
+        // append times decrease, so they get the previous entry's time.
         EntryPayload::Blank => new(Kind::Blank, Timestamp(0), 0, smallvec![]),
         EntryPayload::Membership(members) => {
             new(Kind::Membership, Timestamp(0), 0, smallvec![membership_codec::encode(&members)])

@@ -21,7 +21,7 @@ use crate::throttle::background::BackgroundThrottle;
 /// The maximum bytes of entries in one append request. A request always fits at least one entry.
 const REPLICATION_BYTES_MAX: usize = 1024 * 1024;
 
-/// How often a corrupt read is retried while it waits for a repair.
+/// How often a read that found corruption is retried, to see whether the data has been repaired.
 const REPAIR_CHECK: Duration = Duration::from_millis(200);
 
 /// The maximum bytes of entries read at a time for applying, so that a restart doesn't load a whole
@@ -40,7 +40,7 @@ pub(crate) struct LogStore {
     pub(super) executor: Arc<dyn Executor>,
     suspects: mpsc::Sender<Suspect>,
     background: Arc<BackgroundThrottle>,
-    /// The first corruption that openraft ran into.
+    /// The error message for the first corruption that openraft found while reading this log.
     pub(crate) damage: Arc<OnceLock<String>>,
     /// Becomes true when the replica is closing, which aborts any wait.
     closing: watch::Receiver<bool>,
@@ -75,7 +75,8 @@ impl LogStore {
         done: impl Future<Output = io::Result<()>>,
     ) -> io::Result<()> {
         let closes = async {
-            // The sender was dropped, so no close signal will come.
+            // If the sender of `closing` was dropped, no close signal will ever come, so wait only
+            // for the write.
             if self.closing.wait_for(|closing| *closing).await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -249,7 +250,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let saved = self.votes.get(self.group).and_then(|record| record.commit);
         let start = self.log.newest_checkpoint_position();
         let last = self.log.log_tail().last;
-        // A checkpoint is written only for applied entries, so its position is committed too.
+        // `start` is committed too, because a checkpoint covers only applied entries. It is the
+        // fallback if the saved commit position cannot be used.
         if canary!(SavedCommitTrusted) {
             return Ok(saved.max(start).map(log_id));
         }

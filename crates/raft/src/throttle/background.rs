@@ -54,7 +54,8 @@ impl Default for BackgroundLimits {
     }
 }
 
-/// Tracks a node's foreground writes and throttles its background work.
+/// Tracks a node's small, latency-sensitive (foreground) writes. While there are any, it throttles
+/// bulk writes and consumers' disk reads, so that they don't delay the small writes.
 #[derive(Debug)]
 pub(crate) struct BackgroundThrottle {
     limits: BackgroundLimits,
@@ -93,7 +94,8 @@ impl BackgroundThrottle {
             && self.expects_foreground(|other| other != group)
     }
 
-    /// The maximum size of a disk read right now.
+    /// The maximum size of a consumer's next disk read. It is unlimited unless reads are being
+    /// throttled.
     pub(crate) fn read_bytes_max(&self) -> usize {
         if self.read_throttle().is_some() { READ_BYTES_MAX } else { usize::MAX }
     }
@@ -128,7 +130,8 @@ impl BackgroundThrottle {
         foreground.into_iter().flatten().any(|(group, at)| to(group) && at.elapsed() < EXPECTED_FOR)
     }
 
-    /// Returns the limit on read time, if it applies right now.
+    /// Returns the limit on the time that consumers spend reading from disk. It is `None` if no
+    /// limit is configured, or there was no small, latency-sensitive write recently.
     fn read_throttle(&self) -> Option<&Throttle> {
         self.read_time.as_ref().filter(|_| self.expects_foreground(|_| true))
     }
@@ -139,9 +142,9 @@ impl BackgroundThrottle {
 pub(crate) struct FileRead {
     /// When the read was requested.
     pub(crate) began: Instant,
-    /// How long a thread spent on it.
+    /// How long an executor thread spent performing the read.
     pub(crate) took: Duration,
-    /// The offsets that it returned: `from..next`.
+    /// The first offset that the read returned. The read covered `from..next`.
     pub(crate) from: Offset,
     pub(crate) next: Offset,
     /// The readable end of the partition when the read began.

@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Throttle;
 
-/// How often a throttled stream checks whether its learner has been promoted.
+/// While replication to a learner waits for the rate limit, how often it checks whether the learner
+/// has been promoted to a voter, which ends the wait.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Limits the rate at which this node replicates to learners.
@@ -44,8 +45,8 @@ impl LearnerThrottle {
         }
     }
 
-    /// Charges `bytes` sent to `node`. If the node is throttled, returns when the next request may
-    /// be sent.
+    /// If `node` is a throttled learner of `group` in `term`, counts the `bytes` sent to it against
+    /// the rate limit and returns when the next request may be sent. Otherwise returns `None`.
     pub(crate) fn take(
         &self,
         group: RaftGroupId,

@@ -33,12 +33,13 @@ impl ReadShare {
         (due > Instant::now()).then_some(due)
     }
 
-    /// The maximum size of one read.
+    /// The maximum size of one disk read for a consumer: a fixed fraction of the per-second limit.
     pub(crate) fn bytes_max(&self) -> usize {
         usize::try_from(self.all.rate.get() / READS_A_SECOND).unwrap_or(usize::MAX)
     }
 
-    /// Charges a read of `bytes` that started at `began`.
+    /// Counts a read of `bytes` that started at `began` against the node's rate limit, which delays
+    /// this partition's next read.
     pub(crate) fn count(&self, bytes: usize, began: Instant) {
         let mut due = self.due.locked();
         *due = self.all.take(bytes, began);

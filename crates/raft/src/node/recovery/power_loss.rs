@@ -68,7 +68,8 @@ impl Node {
             }
             if last != boot.as_bytes() {
                 match log::disk::replace(&*env.disk, &path, boot.as_bytes()) {
-                    // If the file is missing, the next start assumes a power loss, which is safe.
+                    // The disk is too full to store the new boot id, so remove the old one. Without
+                    // the file, the next start assumes a power loss, which is safe.
                     Err(err) if is_full(&err) => {
                         remove_boot_file(&*env.disk, &path).map_err(io)?;
                     }
@@ -102,7 +103,8 @@ impl Node {
         }
     }
 
-    /// Catches up a log that is intact but may lack acked entries at its end.
+    /// Fetches from another voter the acked entries that a power loss may have removed from the end
+    /// of this otherwise intact log.
     pub(in crate::node) async fn catch_up(
         &self,
         group: RaftGroupId,
@@ -295,7 +297,8 @@ impl Node {
             let status = statuses.get(&group).ok_or_else(|| {
                 RepairError::NoHelp(format!("node {voter} did not report its log position"))
             })?;
-            // That replica is corrupt or not open yet, and it may have the most up-to-date log.
+            // Give up if that voter's replica is corrupt or not open yet. Its log position is
+            // unknown, and it may have the most up-to-date log.
             if status.is_out && !status.is_behind {
                 return Err(RepairError::NoHelp(format!(
                     "the replica on node {voter} is offline, so its log position is unknown"
@@ -322,7 +325,8 @@ fn is_all_synced(open: &[Arc<Log>], groups: &[(RaftGroupId, VoteRecord)]) -> boo
     let synced: BTreeSet<RaftGroupId> =
         open.iter().filter(is_synced).map(|log| log.group()).collect();
     let mut ahead = groups.iter().filter(|(_, it)| it.runs_ahead && !it.deleted).peekable();
-    // A log that this process never opened may have unsynced writes from the previous process.
+    // A log that this process never opened counts as unsynced, because it may have unsynced writes
+    // from the previous process.
     ahead.peek().is_some() && ahead.all(|(group, _)| synced.contains(group))
 }
 

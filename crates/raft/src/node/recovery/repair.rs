@@ -25,7 +25,7 @@ use crate::link::read_log::LogStream;
 use crate::node::{Kind, Node, Shared};
 use crate::store::completion;
 
-/// The number of bytes verified per step.
+/// The number of log bytes that a repair checks for corruption at a time.
 const SCRUB_BYTES: usize = 1024 * 1024;
 
 /// Why a repair failed. A retry continues where it stopped.
@@ -65,7 +65,7 @@ impl From<Status> for RepairError {
 pub struct RepairStats {
     /// The number of entries.
     pub entries: u64,
-    /// The total size of their bodies.
+    /// The total size of the copied entries' bodies, in bytes.
     pub bytes: u64,
 }
 
@@ -87,7 +87,8 @@ impl Node {
             return self.catch_up(group, voters).await;
         }
         if voters.iter().all(|voter| *voter == self.id()) {
-            // This is the only copy, so leave it untouched. The read error may be temporary.
+            // No other voter can supply the entries, so leave the only copy untouched. The read
+            // error that quarantined it may be temporary.
             return Err(RepairError::NoHelp("the Raft group has no other voter".to_owned()));
         }
         let (env, config) = (self.log_env(), self.commands_log_config());
@@ -149,7 +150,8 @@ impl Node {
         })?;
         let votes = &self.shared.votes;
         let held = votes.get(group).and_then(|record| record.vote);
-        // Save the vote even if it is unchanged. An earlier attempt may have failed to sync it.
+        // Keep our stored vote if the leader's may not replace it. Write it even then, because an
+        // earlier repair attempt may have failed to sync it.
         let vote = held.filter(|held| !vote.may_replace(held)).unwrap_or(vote);
         let (done, saved) = completion::channel();
         votes.save_vote(group, vote, done);
@@ -182,7 +184,7 @@ impl Node {
         let mended = self.scrub_and_repair(log, &voters.iter().copied().collect()).await;
         if matches!(&mended, Err(RepairError::GivenUp(_))) {
             // The other replicas have deleted the start of a corrupt segment, so it cannot be
-            // repaired. Start over.
+            // repaired. Discard the local log, so that the next attempt copies all of it anew.
             self.discard(log).await?;
         }
         mended?;
@@ -233,8 +235,8 @@ impl Node {
         Ok(copied)
     }
 
-    /// Purges the segments that the leader has already purged. They cannot be repaired and are not
-    /// needed.
+    /// Deletes the local segments before `first`, the first index that the leader still has. They
+    /// are no longer needed, and the leader could not supply their entries for a repair.
     async fn forget_before(&self, log: &Arc<Log>, first: LogIndex) -> Result<(), RepairError> {
         let Some(upto) = first.0.checked_sub(1).map(LogIndex) else { return Ok(()) };
         let log = Arc::clone(log);
@@ -281,7 +283,8 @@ impl Node {
         }
     }
 
-    /// Moves the whole log aside, so that the next attempt starts from an empty one.
+    /// Moves all of the log's files out of the way, so that the next repair attempt starts with an
+    /// empty log.
     async fn discard(&self, log: &Arc<Log>) -> Result<(), RepairError> {
         let (env, group) = (self.log_env(), log.group());
         let discard = move || Log::set_aside(&env, group);

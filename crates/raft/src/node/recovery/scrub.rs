@@ -18,7 +18,7 @@ use crate::sources::with_sources;
 use crate::store::suspect::Suspect;
 use crate::throttle::Throttle;
 
-/// The number of bytes read per step.
+/// The number of log bytes that the scrubber reads and verifies at a time.
 const STEP_BYTES: usize = 256 * 1024;
 
 /// The minimum scrub rate in bytes per second, unless the configured maximum is lower. Small logs
@@ -98,7 +98,7 @@ pub(crate) struct Scrubber {
     pub(in crate::node) counters: Counters,
 }
 
-/// When to retry a repair, and the current backoff.
+/// When to retry the failed repair of a corrupt segment, and the current backoff.
 #[derive(Clone, Copy, Debug)]
 struct Retry {
     at: Instant,
@@ -151,7 +151,8 @@ async fn check_suspects(shared: &Shared, mut suspects: mpsc::Receiver<Suspect>) 
         tokio::select! {
             suspect = suspects.recv() => {
                 let Some(Suspect { group, segment }) = suspect else { return };
-                // Skip a segment that is already waiting for a retry.
+                // Ignore the report if the segment is already known to be corrupt and a retry of
+                // its repair is scheduled.
                 if !shared.scrubber.left.locked().contains_key(&(group, segment)) {
                     shared.check_suspect(group, segment).await;
                 }
@@ -299,7 +300,8 @@ impl Shared {
                     if is_intact
                         && self.scrubber.left.locked().remove(&(log.group(), segment)).is_some()
                     {
-                        // The corrupt data has been deleted or is no longer needed.
+                        // The segment was waiting for a repair, but its corrupt data has since been
+                        // deleted or is no longer needed. Count it as repaired.
                         self.scrubber.counters.repaired();
                     }
                     break;
@@ -309,7 +311,8 @@ impl Shared {
         false
     }
 
-    /// Scrubs the next chunk. Returns `None` if the read fails.
+    /// Checks the next `STEP_BYTES` of the log for corruption. Returns the pass, so that it can
+    /// continue, and what it found. Returns `None` if the read fails.
     async fn step(&self, group: RaftGroupId, mut pass: Scrub) -> Option<(Scrub, Scrubbed)> {
         let step = move || pass.step(STEP_BYTES).map(|scrubbed| (pass, scrubbed));
         let stepped = match self.blocking(step).await {
@@ -340,7 +343,8 @@ impl Shared {
         report: &mut ScrubReport,
     ) -> bool {
         let group = log.group();
-        // The log was closed during the pass. If it was reopened, it may already be repaired.
+        // Don't repair a log that was closed while we were checking it. If it has been reopened
+        // since, the corruption may already be repaired.
         if self.log_of(group).is_none_or(|open| !Arc::ptr_eq(&open, log)) {
             return true;
         }

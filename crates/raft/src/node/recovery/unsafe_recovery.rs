@@ -126,8 +126,9 @@ impl Node {
         self.shared.fence_nodes(lost).await
     }
 
-    /// Takes this node's recovery lock for at most `within`. If two nodes recovered the same Raft
-    /// group at once, both would accept writes.
+    /// Takes this node's lock on unsafe recoveries, which expires after `within`. The lock is
+    /// needed because, if two nodes recovered the same Raft group at once, both would accept
+    /// writes.
     ///
     /// # Errors
     /// Another recovery holds the lock.
@@ -173,12 +174,13 @@ impl Node {
         let not_here = || RecoverError(format!("this broker has no open replica of {group}"));
         let replica = shared.replica(group).ok_or_else(not_here)?;
         let members = replica.all();
-        // An empty replica that was created to replace the lost ones has no membership yet.
+        // Refuse to recover a Raft group that still has a quorum. Skip this check for an empty
+        // replica that was created to replace the lost ones, since it has no membership yet.
         if !members.is_empty() && replica.has_majority(&lost) {
             return Err(RecoverError("the Raft group still has a quorum".to_owned()));
         }
-        // The caller computed `above` from the replicas' terms earlier. Read the local term again,
-        // because it may have advanced since.
+        // The new term must exceed every replica's term. The caller computed `above` from those
+        // terms earlier, so read the local term again in case it has advanced since.
         let (term, last) = replica.recovery_base().await.map_err(RecoverError)?;
         let term = Term(term.0.max(above.0) + TERMS_AHEAD);
         let index = last.map_or(LogIndex::ZERO, |last| last.index.next());
@@ -202,7 +204,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lock that allows only one unsafe recovery at a time.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Recovery {
-    /// Excludes concurrent recoveries on this node.
+    /// Held while this node runs an unsafe recovery, so that it cannot start a second one.
     here: Arc<tokio::sync::Mutex<()>>,
     /// The node that holds the lock, possibly this one, and when the lock expires.
     holder: Mutex<Option<(NodeId, Instant)>>,

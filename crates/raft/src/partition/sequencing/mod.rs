@@ -85,7 +85,8 @@ struct Open {
     batches: SmallVec<[Info; 1]>,
     body: SmallVec<[Bytes; 1]>,
     bytes: usize,
-    /// The total record count that the batches declare. The log stores an entry's count in 32 bits.
+    /// The total number of records in the batches, according to their headers. It must not exceed
+    /// `u32::MAX`, because the log stores an entry's record count in 32 bits.
     offsets: u64,
 }
 
@@ -178,8 +179,8 @@ impl SequencerTask {
         }
     }
 
-    /// Starts a sequencer when this replica becomes a ready leader, and ends it when the term or
-    /// the role changes.
+    /// Reacts to a leadership change: starts a sequencer when this replica becomes a leader that
+    /// can serve clients, and ends the sequencer when the term or the role changes.
     async fn follow(&mut self) {
         let now = *self.leadership.borrow_and_update();
         let term = self.sequencer.as_ref().map(Sequencer::term);
@@ -197,7 +198,8 @@ impl SequencerTask {
             Ok(sequencer) => {
                 (self.sequencer, self.steady_clock) = (Some(sequencer), SteadyClock::default())
             }
-            // A later term has begun, and we will be notified of it shortly.
+            // The applied state is already in a later term than `term`. Do nothing: the leadership
+            // channel will report the new term shortly.
             Err(err) => {
                 debug!(group = %self.replica.group, %err, "not accepting writes yet: a later term has already begun")
             }
@@ -247,7 +249,8 @@ impl SequencerTask {
         self.sequencer.as_ref().is_some_and(|sequencer| sequencer.state() != State::Ended)
     }
 
-    /// Adds `first` and as many queued batches as fit to an entry, and proposes it.
+    /// Packs the batch `first`, and as many other queued batches as fit, into one Raft entry and
+    /// proposes it.
     async fn take(&mut self, first: Append) {
         let mut next = Some(first);
         while let Some(Append { batch, info, reply }) = next {
@@ -278,7 +281,7 @@ impl SequencerTask {
         }
         match control {
             ControlRequest::Command { command, reply } => self.command(command, reply).await,
-            // The caller may have stopped waiting.
+            // Ignore a failure to send the reply: the caller may have stopped waiting.
             ControlRequest::Retain { earlier, reply } => {
                 let _ = reply.send(self.time_to_clean(earlier));
             }
@@ -371,7 +374,7 @@ impl SequencerTask {
                 Settlement::Refused => Err(ProposeError::Retry),
                 Settlement::Lost => Err(ProposeError::Unknown),
             };
-            // The caller may have stopped waiting.
+            // Ignore a failure to send the reply: the caller may have stopped waiting.
             let _ = reply.send(answer);
         });
     }

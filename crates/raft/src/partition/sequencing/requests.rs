@@ -56,7 +56,7 @@ pub enum ProposeError {
         code: ErrorCode,
         /// The producer's newest epoch.
         epoch: ProducerEpoch,
-        /// The next sequence in that epoch.
+        /// The sequence number that the leader expects of the producer's next batch.
         next_sequence: i32,
     },
 }
@@ -72,7 +72,7 @@ pub(crate) struct Reply {
 impl Reply {
     pub(super) fn send(self, outcome: Result<Appended, ProposeError>) {
         drop(self.reservation);
-        // The caller may have stopped waiting.
+        // Ignore a failure to send the result: the caller may have stopped waiting.
         let _ = self.outcome.send(outcome);
     }
 }
@@ -99,9 +99,11 @@ pub(crate) enum ControlRequest {
         /// Receives the result.
         reply: oneshot::Sender<Result<(), ProposeError>>,
     },
-    /// Asks whether the clock can be trusted for retention.
+    /// Asks for the current time to use for retention, provided that the leader's clock has not
+    /// jumped ahead.
     Retain {
-        /// A time that a correct clock has already reached.
+        /// A time, derived from the log, that a correct clock has reached or is about to reach. A
+        /// new leader compares its clock with it to detect a forward jump.
         earlier: Timestamp,
         /// Receives the time to use for retention, or `None` if time-based retention must wait.
         reply: oneshot::Sender<Option<Timestamp>>,
@@ -110,7 +112,7 @@ pub(crate) enum ControlRequest {
 
 impl ControlRequest {
     pub(super) fn reject(self, rejection: ProposeError) {
-        // The caller may have stopped waiting.
+        // Ignore a failure to send the reply: the caller may have stopped waiting.
         match self {
             Self::Command { reply, .. } => drop(reply.send(Err(rejection))),
             Self::Retain { reply, .. } => drop(reply.send(None)),

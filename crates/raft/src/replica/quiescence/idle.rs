@@ -59,7 +59,8 @@ impl Replica {
         }
         let woken = Instant::now();
         self.quiescence.wake();
-        // On a timeout, carry on: without a quorum, openraft rejects the operation as usual.
+        // Ignore a timeout. If no quorum has responded, openraft rejects the caller's operation, as
+        // it would on any leader without a quorum.
         drop(timeout(LEASE_RENEWAL_TIMEOUT, self.renew_lease(woken)).await);
         self.quiescence.mark_lease_renewed();
     }
@@ -69,7 +70,8 @@ impl Replica {
             return;
         }
         let mut metrics = self.raft.metrics();
-        // If openraft has stopped, the caller's operation reports that.
+        // This fails only if openraft has stopped, and the caller's own operation then reports the
+        // error.
         let _ = self.raft.trigger().heartbeat().await;
         loop {
             let is_over = latest(&metrics, |now| {
@@ -112,7 +114,8 @@ impl Replica {
                 let heard = heard.and_then(|(_, at)| at.as_ref());
                 able.contains(node)
                     && known.is_some_and(|(_, at)| is_last(at))
-                    // The replica itself must be responding, not just its node.
+                    // Require a recent response from the member's replica. A live node is not
+                    // enough, because its replica may have stopped.
                     && heard.is_some_and(|at| at.elapsed() < HEARD_MAX)
             };
             let is_quiet = metrics.current_term == now.term.0
@@ -160,7 +163,8 @@ impl Replica {
         self.quiescence.poll()
     }
 
-    /// Wakes the replica, because another member is awake.
+    /// Restarts this idle replica's timers and, on a leader, its heartbeats. Called when another
+    /// member of the Raft group is awake or needs regular heartbeats.
     pub(crate) fn wake(&self) {
         if self.quiescence.wake() {
             self.spawn_wake_leader();

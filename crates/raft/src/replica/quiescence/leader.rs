@@ -12,16 +12,18 @@ use tokio::time::Instant;
 use super::{Phase, Quiescence};
 use crate::link::heartbeat_tracker::HeartbeatTracker;
 
-/// How long the members may take to agree to quiesce. It is shorter than the interval between
-/// coalesced heartbeats, because no regular heartbeats are sent meanwhile.
+/// How long the leader waits for all members to agree to quiesce. The leader sends no regular
+/// heartbeats while it waits, so this is kept shorter than the interval between the node's
+/// coalesced heartbeats (one message for all idle Raft groups).
 pub(super) const OFFER_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// The state of an idle leader's Raft group.
+/// The term, last index and members of an idle Raft group, as its leader recorded them when it
+/// offered to quiesce.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IdleLeader {
     /// The leader's term.
     pub(crate) term: Term,
-    /// The last index, which all members have.
+    /// The index of the last log entry. Every member has the log up to this index.
     pub(crate) last: LogIndex,
     /// All other members.
     pub(crate) others: Arc<[NodeId]>,
@@ -30,10 +32,11 @@ pub(crate) struct IdleLeader {
 }
 
 impl IdleLeader {
-    /// Returns the latest time at which a quorum followed this leader, or `None` if too few voters
-    /// have responded.
+    /// Returns the latest time by which a quorum is known to have still followed this leader, based
+    /// on the voters' responses to coalesced heartbeats. `None` if too few voters have responded.
     pub(super) fn confirmed(&self, heartbeats: &HeartbeatTracker, now: Instant) -> Option<Instant> {
-        // The leader's own vote completes the majority.
+        // `voters` excludes the leader, which counts towards the majority itself, so half of them
+        // (rounded up) are enough.
         let needed = self.voters.len().div_ceil(2);
         let mut times: Vec<_> =
             self.voters.iter().filter_map(|voter| heartbeats.last_response(*voter)).collect();

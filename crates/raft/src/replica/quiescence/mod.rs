@@ -73,7 +73,7 @@ pub(crate) enum Phase {
     },
 }
 
-/// Turns openraft's timers on or off.
+/// A callback that turns openraft's election and heartbeat timers on (`true`) or off.
 type Ticks = Box<dyn Fn(bool) + Send + Sync>;
 
 /// The quiescence state of one replica.
@@ -134,7 +134,7 @@ impl Quiescence {
         self.phase.subscribe()
     }
 
-    /// Records activity, which resets the idle time.
+    /// Records that the replica is in use, which restarts the idle time after which it may quiesce.
     pub(crate) fn touch(&self) {
         *self.busy.locked() = Instant::now();
     }
@@ -144,7 +144,8 @@ impl Quiescence {
         self.busy.locked().elapsed()
     }
 
-    /// Applies `change` to the phase, and returns whether it changed anything.
+    /// Applies `change` to the replica's quiescence phase. `change` returns whether it modified the
+    /// phase, and this function returns the same.
     fn change(&self, change: impl FnOnce(&mut Phase) -> bool) -> bool {
         let changed = self.phase.send_if_modified(change);
         if changed {
@@ -177,7 +178,8 @@ impl Quiescence {
         })
     }
 
-    /// Records that a leader that woke has renewed its lease.
+    /// Records that a leader that has left quiescence is done contacting its quorum to renew its
+    /// lease, without which openraft rejects writes.
     pub(crate) fn mark_lease_renewed(&self) {
         self.phase.send_if_modified(|phase| {
             if let Phase::Awake { lease_renewed, .. } = phase {
