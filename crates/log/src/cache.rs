@@ -25,8 +25,8 @@ pub struct CacheBudget {
 }
 
 /// How many closed segments per broker keep their file open and their index loaded. The index of a
-/// 64 MiB segment can take 0.7 MiB. Fewer: lagging consumers reload indexes repeatedly. More: uses
-/// more memory and file descriptors.
+/// 64 MiB segment can take 0.7 MiB. With a lower limit, lagging consumers would reload indexes
+/// repeatedly. A higher one would use more memory and file descriptors.
 const HOT_SEGMENTS_MAX: usize = 64;
 
 #[derive(Debug)]
@@ -35,8 +35,9 @@ struct Hot {
     segment: Arc<Segment>,
 }
 
-/// How far unflushed entries may exceed the budget when this disk is slower than those of the other
-/// replicas. Smaller: producers notice short disk stalls. Larger: uses more memory.
+/// By how many bytes unflushed entries may exceed the cache's budget when this broker's disk is
+/// slower than those of the other replicas. With a lower limit, producers would notice short disk
+/// stalls. A higher one would use more memory.
 pub const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
 
 /// The eviction queue can hold stale items (tickets), for entries that are no longer cached. They
@@ -49,7 +50,8 @@ struct Tickets {
     sweep_at: usize,
 }
 
-/// Records that the entries of `log` below `end` are flushed and may be evicted.
+/// An item in the eviction queue. It says that the entries of `log` below `end` are flushed and may
+/// be evicted from the cache.
 #[derive(Debug)]
 struct Ticket {
     log: Weak<Log>,
@@ -130,8 +132,8 @@ impl CacheBudget {
             hot.push_front(Hot { log: Weak::clone(log), segment: Arc::clone(segment) });
             if hot.len() > HOT_SEGMENTS_MAX { hot.pop_back() } else { None }
         };
-        // Call the log only after releasing our lock. The log takes its own lock, and dropping the
-        // last reference to it calls `forget`, which needs ours.
+        // Call into the log only after releasing the lock on `hot`. The log takes its own lock, and
+        // dropping the last reference to the log calls `forget`, which locks `hot` again.
         let Some(Hot { log, segment }) = cold else { return };
         if log.upgrade().is_none_or(|log| !log.is_active(&segment)) {
             segment.release();
@@ -143,7 +145,7 @@ impl CacheBudget {
         self.hot().retain(|hot| !Weak::ptr_eq(&hot.log, log));
     }
 
-    /// Releases a segment that was deleted.
+    /// Removes a deleted segment from the list of recently read segments.
     pub(crate) fn forget_segment(&self, segment: &Arc<Segment>) {
         self.hot().retain(|hot| !Arc::ptr_eq(&hot.segment, segment));
     }
@@ -158,8 +160,9 @@ impl CacheBudget {
 }
 
 impl Tickets {
-    /// Drops the tickets whose entries are already gone because their log was dropped, truncated or
-    /// purged. Runs each time the queue doubles, so it is cheap and keeps the queue bounded.
+    /// Removes the eviction queue's stale items, whose entries are no longer cached because their
+    /// log was dropped, truncated or purged. Runs each time the queue doubles, so it is cheap and
+    /// keeps the queue bounded.
     fn sweep(&mut self) -> Vec<Arc<Log>> {
         let mut asked = Vec::new();
         self.queue.retain(|ticket| {

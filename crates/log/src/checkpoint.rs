@@ -1,4 +1,5 @@
-//! Checkpoints: the state before a segment, from which a restarted or new replica begins.
+//! Checkpoints: snapshots of a replica's state just before a segment's first entry. A restarted or
+//! new replica loads one and replays the log from there.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tidelog_types::LogIndex;
@@ -21,7 +22,7 @@ use crate::wire::Reader;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// The first index of the segment.
+    /// The Raft index of the first entry of the segment that this checkpoint belongs to.
     pub index: LogIndex,
     /// The state of the log just before `index`: its last entry, next offset and checksum.
     pub frontier: LogTail,

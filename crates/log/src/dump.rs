@@ -1,5 +1,5 @@
-//! Reads a log's files offline, for inspection. It changes nothing, and reports and skips
-//! corruption.
+//! Reads a log's files offline, for inspection. It never modifies them. When it finds corruption,
+//! it reports the range and continues with the next valid entry.
 
 use std::fmt;
 use std::io;
@@ -61,11 +61,13 @@ pub struct DumpedEntry {
     pub bytes: u64,
     /// The entry's header.
     pub header: Header,
-    /// The first index that was not yet synced when this entry was written.
+    /// The Raft index of the first entry that was not yet synced to disk when this entry was
+    /// written.
     pub synced_end: LogIndex,
     /// The headers of the entry's batches.
     pub batches: SmallVec<[Info; 1]>,
-    /// The size of the stored body. After compaction it is less than the size in the header.
+    /// The size of the entry's body in the file. After compaction it is less than the size in the
+    /// entry's header, which is the size that was originally appended.
     pub body_bytes: u32,
     /// Whether compaction removed records from the entry.
     pub is_compacted: bool,

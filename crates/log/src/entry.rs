@@ -17,11 +17,14 @@ use crate::segment::SegmentSlice;
 pub enum Kind {
     /// The no-op entry that a new leader appends first (Raft paper, section 8). It has no body.
     Blank = 0,
-    /// A membership change of the Raft group. Its body is one opaque part.
+    /// A membership change of the Raft group. Its body is one byte string, which this crate does
+    /// not interpret.
     Membership = 1,
-    /// Records, with one whole batch per body part. This is the only kind that takes offsets.
+    /// Produced records. The body is a list of whole record batches. Only entries of this kind are
+    /// assigned partition offsets.
     Records = 2,
-    /// A command for the Raft group's state machine. Its body is one opaque part.
+    /// A command for the Raft group's state machine. Its body is one byte string, which this crate
+    /// does not interpret.
     Command = 3,
 }
 
@@ -52,8 +55,9 @@ pub struct NewEntry {
     /// The leader's wall-clock time when it proposed the entry. If that is earlier than the
     /// previous entry's append time, the log stores the previous entry's time instead.
     pub append_time: Timestamp,
-    /// The leader numbers the entries with records that it proposes in a term, from zero, so that
-    /// the log can detect a missing one. This is that number. Other kinds of entry ignore it.
+    /// The entry's sequence number among the entries with records that the leader proposed in this
+    /// term, counted from zero. The log uses it to detect a missing proposal. It is ignored for
+    /// entries without records.
     pub ordinal: u64,
     /// The body, as a list of byte strings (parts). An entry of records has one part per batch, a
     /// no-op has none, and other kinds have one opaque part.
@@ -149,8 +153,9 @@ pub struct Entry {
 /// The body of an entry: in memory, or still on disk.
 #[derive(Clone, Debug)]
 pub enum Body {
-    /// The parts, in memory. Batches may not have their base offset and leader epoch yet. That does
-    /// not matter for replication, because each replica sets those fields itself.
+    /// The body's byte strings, in memory. Record batches may not have their base offset and leader
+    /// epoch yet. That does not matter for replication, because each replica sets those fields
+    /// itself.
     Memory(SmallVec<[Bytes; 1]>),
     /// A reference to the body in a segment file.
     Slice(SegmentSlice),

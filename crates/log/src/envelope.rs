@@ -62,7 +62,8 @@ pub(crate) fn tag(generation: u64) -> [u8; 4] {
 
 const FLAG_VOID: u8 = 1;
 
-/// The kind that a compacted entry of records has on disk and on the wire.
+/// The number in the `kind` field, on disk and on the wire, that marks an entry whose records were
+/// compacted.
 const COMPACTED: u8 = 4;
 
 /// The size and CRC of one part of an entry's body.
@@ -82,7 +83,8 @@ pub(crate) type Parts = SmallVec<[Part; 1]>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     pub(crate) parts: Parts,
-    /// The parts before compaction. It has the same length as `parts`.
+    /// The size and CRC of each batch before compaction, or `None` if the entry was not compacted.
+    /// The list has the same length as `parts`.
     pub(crate) original: Option<Parts>,
 }
 
@@ -93,7 +95,7 @@ impl Table {
         self.original.as_ref().unwrap_or(&self.parts)
     }
 
-    /// The current size of the body.
+    /// The size of the entry's body as it is stored now, after any compaction.
     pub(crate) fn body_bytes(&self) -> u32 {
         sum(&self.parts)
     }
@@ -220,8 +222,10 @@ pub(crate) fn chain(previous: u32, header: &Header, table: &Table) -> u32 {
     crc
 }
 
-/// Fills in the fields of an encoded entry header that differ between replicas: the tag, the synced
-/// end and the CRC. `heads` yields the first 21 bytes of each batch, which that CRC also covers.
+/// Fills in the fields of an encoded entry header that differ between replicas: the four bytes that
+/// mark the start of an entry, the index up to which the log is synced, and the header's CRC.
+/// `heads` yields the first 21 bytes of each batch. A batch's own CRC does not cover those, so the
+/// header's CRC does.
 pub(crate) fn seal<'a>(
     envelope: &mut [u8],
     synced_end: LogIndex,
@@ -244,7 +248,7 @@ fn local_crc<'a>(envelope: &[u8], heads: impl Iterator<Item = &'a [u8]>, generat
 /// Why bytes could not be decoded as an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Flaw {
-    /// The bytes are torn, are corrupt, or never were an entry.
+    /// The bytes are an incomplete write, are corrupt, or are not an entry at all.
     #[error("{0}")]
     Bad(&'static str),
     /// The entry is intact, but only a newer version knows its kind.
@@ -253,8 +257,9 @@ pub(crate) enum Flaw {
 }
 
 impl Envelope {
-    /// Decodes an envelope and checks its CRC. `entry` must include the envelope and the first 21
-    /// bytes of each batch. The rest of the last batch may be missing.
+    /// Decodes an entry's on-disk header and checks its CRC. That CRC also covers the first 21
+    /// bytes of each batch, so `entry` must include them. The rest of the last batch may be
+    /// missing.
     pub(crate) fn decode(entry: &[u8], generation: u64) -> Result<Self, Flaw> {
         let extent = Extent::peek(entry, generation).ok_or(Flaw::Bad("no entry header found"))?;
         let (envelope, body) = entry
@@ -321,7 +326,8 @@ impl Envelope {
         Ok(Self { header, synced_end, table: Table { parts, original } })
     }
 
-    /// Splits the body into its parts and verifies the CRC of each.
+    /// Splits an entry's body into its parts (for records, its batches), and verifies each against
+    /// the CRC in the entry's header.
     pub(crate) fn check_body(&self, body: &Bytes) -> Result<SmallVec<[Bytes; 1]>, Flaw> {
         if body.len() != self.table.body_bytes() as usize {
             return Err(Flaw::Bad("entry body is truncated"));
@@ -365,7 +371,8 @@ fn is_in_range(index: LogIndex, base_offset: Offset, offsets_taken: u32) -> bool
     index.0 < u64::MAX && next_offset.is_some_and(|next| next <= i64::MAX as u64)
 }
 
-/// Checks that a part is exactly one batch according to its header.
+/// Parses the batch header at the start of `part`, and checks that `part` has exactly the length
+/// that the header states.
 pub(crate) fn inspect_batch(part: &Bytes) -> Result<Info, String> {
     let info = Info::read(part).map_err(|err| err.to_string())?;
     if info.bytes as usize != part.len() {
@@ -378,8 +385,8 @@ pub(crate) fn inspect_batch(part: &Bytes) -> Result<Info, String> {
     Ok(info)
 }
 
-/// Returns the bytes of a batch that its own CRC does not cover, with the base offset and leader
-/// epoch set.
+/// Returns a copy of the first 21 bytes of the batch `part`, with the base offset and leader epoch
+/// filled in. The batch's own CRC does not cover these bytes, so it stays valid.
 pub(crate) fn stamped_head(part: &[u8], base_offset: Offset, term: Term) -> [u8; CRC_FROM] {
     let mut head = [0; CRC_FROM];
     head.copy_from_slice(&part[..CRC_FROM]);

@@ -32,7 +32,7 @@ pub enum Error {
         offset: Offset,
         /// The first offset that is retained.
         log_start: Offset,
-        /// The first offset that has not been written to a file.
+        /// The first offset that has not been written to a segment file yet.
         written_end: Offset,
     },
     /// The entry was deleted from the start of the log.
@@ -157,8 +157,8 @@ impl Error {
 /// Why a log or the votes file could not be opened or created.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Synced data is corrupt or missing. Quarantine the replica: truncating could lose committed
-    /// entries.
+    /// Data that had been synced is corrupt or missing. The caller must quarantine the replica,
+    /// because truncating the log at the corruption could lose committed entries.
     #[error("{} is corrupt at byte {position}: {reason}", path.display())]
     Corrupt {
         /// The corrupt file.

@@ -76,13 +76,14 @@ impl Submitted {
         }
         match job.upgrade() {
             Some(job) => flusher.submit(job),
-            // The log is being dropped, so there is nothing to flush. Unregister the flush, or it
-            // would look like a hung disk.
+            // The log is being dropped, so there is nothing to flush. Remove the flush from
+            // `in_flight`: a flush that stays there forever is taken for a hung disk.
             None => drop(self.begin(in_flight)),
         }
     }
 
-    /// Registers a queued flush. Returns `false` if one is already queued.
+    /// Records in `in_flight` that a flush of this log or votes file is queued. Returns `false` if
+    /// one is already queued.
     fn enter(&self, in_flight: &InFlightFlushes) -> bool {
         if self.asked.load(Ordering::Acquire) != 0 {
             return false;
@@ -102,8 +103,8 @@ impl Submitted {
         Running { submitted: self, in_flight }
     }
 
-    /// Gives the running flush a new id after it made progress, so that a long flush does not look
-    /// like a hung disk.
+    /// Gives the running flush a new id after it made progress. The disk counts as hung if the id
+    /// of the oldest unfinished flush stops changing, and a long flush must not trigger that.
     pub(crate) fn note_progress(&self, in_flight: &InFlightFlushes) {
         if self.running.load(Ordering::Acquire) != 0 {
             in_flight.leave(self.running.swap(in_flight.enter(), Ordering::AcqRel));
@@ -111,7 +112,7 @@ impl Submitted {
     }
 }
 
-/// A guard that keeps a running flush registered as in flight.
+/// A guard that counts a running flush among the broker's unfinished flushes until it is dropped.
 pub(crate) struct Running<'a> {
     submitted: &'a Submitted,
     in_flight: &'a InFlightFlushes,
@@ -149,8 +150,8 @@ impl fmt::Debug for ThreadFlusher {
 }
 
 impl ThreadFlusher {
-    /// Starts `threads` threads, at least one. 8 to 16 keep one disk busy; more only queue in the
-    /// kernel.
+    /// Starts a pool of `threads` threads, or of one if that is 0. Between 8 and 16 threads keep
+    /// one disk busy. With more, the extra fsyncs only wait in the kernel.
     pub fn new(threads: usize) -> io::Result<Self> {
         let shared = Arc::new((Mutex::new(Queue::default()), Condvar::new()));
         let threads = (0..threads.max(1))

@@ -23,8 +23,9 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Classifies an error from a write, a file creation or a rename. Do not use it for the fsync
-    /// of a file that stays in use.
+    /// Classifies an error from a write, a file creation or a rename: it can be retried only if the
+    /// disk is full. Do not use this for the fsync of a file that stays in use, because a failed
+    /// fsync must never be retried.
     pub(crate) fn of_write(err: io::Error) -> Self {
         if is_full(&err) { Self::Full(err) } else { Self::Final(err) }
     }
@@ -84,7 +85,8 @@ impl SpaceWaiters {
         self.waiting().iter().filter(|waiting| waiting.job.strong_count() > 0).count()
     }
 
-    /// Submits a retry for every waiting job. A job stays registered until its write succeeds.
+    /// Resubmits every flush job that is waiting for disk space. A job stays on the waiting list
+    /// until its write succeeds.
     pub fn try_again(&self, flusher: &dyn Flusher) {
         let mut waiting = self.waiting();
         let rest = waiting.iter_mut().filter(|waiting| !waiting.tries);
@@ -94,7 +96,8 @@ impl SpaceWaiters {
             Some(job)
         });
         let jobs: Vec<_> = jobs.collect();
-        // Release the lock first: a job may run inline and register itself again.
+        // Release the lock before submitting the jobs. A job may run on this thread, hit the full
+        // disk again, and need the lock to register itself.
         drop(waiting);
         jobs.into_iter().for_each(|job| flusher.submit(job));
     }

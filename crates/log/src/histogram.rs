@@ -12,7 +12,8 @@ const BOUNDS_US: [u64; 15] = [
 /// A latency histogram. Recording a duration takes two atomic additions and no lock.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// The last bucket counts durations above the highest bound.
+    /// The number of durations in each bucket. The extra, last bucket counts those above the
+    /// highest bound.
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }

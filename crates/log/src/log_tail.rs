@@ -147,8 +147,9 @@ pub(crate) struct Inspected {
 }
 
 impl Inspected {
-    /// Inspects a new entry's body. Batch CRCs are verified only for entries from a leader, because
-    /// the produce path has already verified those from clients.
+    /// Validates a new entry's body, and returns a summary of it. Batch CRCs are verified only for
+    /// entries that a follower received from its leader. On the leader, the produce path has
+    /// already verified them.
     pub(crate) fn of(entry: &NewEntry) -> Result<Self, Error> {
         let verify = entry.expect_chain.is_some();
         Self::body(entry.kind, &entry.body, verify)
@@ -176,7 +177,8 @@ impl Inspected {
         Ok(self)
     }
 
-    /// Inspects a body. With `verify`, also checks the CRC of each batch.
+    /// Validates the body of a log entry against its `kind`, and returns a summary of it. With
+    /// `verify`, also checks the CRC of each batch.
     pub(crate) fn body(kind: Kind, body: &[Bytes], verify: bool) -> Result<Self, String> {
         let parts_wanted = match kind {
             Kind::Blank => 0..=0,
@@ -213,7 +215,8 @@ impl Inspected {
     }
 }
 
-/// The derived header of an entry, and its batch headers with their assigned offsets.
+/// The header that the log computed for a new entry, and the entry's batch headers with their
+/// assigned offsets.
 #[derive(Clone, Debug)]
 pub(crate) struct Placed {
     pub(crate) header: Header,

@@ -41,7 +41,8 @@ impl BoundedDisk {
         Self { pool: Arc::new(Pool::new(disk, open_files_max)) }
     }
 
-    /// Runs `change`, which moves `from` to `to`, or removes it if there is no `to`.
+    /// Runs `change`, which renames the path `from` to `to`, or removes `from` if `to` is `None`.
+    /// Then updates the paths at which the affected file handles reopen their files.
     fn change_name(
         &self,
         from: &Path,
@@ -49,12 +50,13 @@ impl BoundedDisk {
         change: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let handles = self.pool.table.begin_change(from, to);
-        // Hold the affected files open: until the table has the new names, they cannot be reopened.
-        // A file that fails to open here reports that to the handle's owner on the next use.
+        // Keep the affected files open during the change, because they cannot be reopened until the
+        // table of handles has their new paths. Ignore a failure to open one here: the handle's
+        // owner gets an error when it next uses the file.
         let _open: Vec<_> = handles.iter().map(|handle| handle.file(&self.pool)).collect();
         let changed = change();
-        // After an error, we don't know which path each file has, so it could not be reopened. Its
-        // descriptor then stays open until its handle is dropped.
+        // If the change failed, we don't know which path each affected file has, so we could not
+        // reopen it. Its descriptor therefore stays open until its handle is dropped.
         self.pool.table.end_change(from, to, changed.is_ok());
         changed
     }

@@ -18,7 +18,7 @@ pub use timed::TimedDisk;
 
 use crate::full_disk::Failure;
 
-/// The chunk size in which [`rewrite`] copies a file onto itself.
+/// The chunk size in which [`rewrite`] reads a file's data and writes it back in place.
 const REWRITE_BYTES: usize = 1024 * 1024;
 
 /// How a file is opened.
@@ -96,8 +96,8 @@ pub trait File: Send + Sync + Debug {
     }
 }
 
-/// Removes a file if it exists, and returns whether it did. This avoids listing a directory of many
-/// segments.
+/// Removes a file if it exists, and returns whether it did. Callers then need not first list the
+/// directory, which may hold many segments.
 pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     match disk.remove_file(path) {
         Ok(()) => Ok(true),
@@ -157,7 +157,8 @@ pub fn read_up_to(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Ve
     Ok(bytes)
 }
 
-/// Reads `range` of a file and writes it back, so that the next fsync covers those pages.
+/// Reads `range` of a file and writes it back unchanged. This marks the pages dirty, so that the
+/// next fsync writes them even if an earlier, failed fsync left them marked clean.
 pub(crate) fn rewrite(file: &dyn File, range: Range<u64>) -> io::Result<()> {
     let mut position = range.start;
     let bytes_max = range.end.saturating_sub(range.start).min(REWRITE_BYTES as u64) as usize;

@@ -149,9 +149,9 @@ impl File for OsFile {
 
     #[cfg(target_os = "linux")]
     fn uncache(&self, range: Range<u64>) {
-        // To fadvise, a length of zero means the whole rest of the file.
+        // Skip an empty range: fadvise would take a length of zero to mean the rest of the file.
         let Some(bytes) = std::num::NonZeroU64::new(range.end - range.start) else { return };
-        // This is only a hint, so a failure is harmless.
+        // Ignore errors: fadvise is only a hint to the kernel about its page cache.
         let _ =
             rustix::fs::fadvise(&self.0, range.start, Some(bytes), rustix::fs::Advice::DontNeed);
     }

@@ -36,7 +36,7 @@ impl Disk for TimedDisk {
     fn open(&self, path: &Path, open: Open) -> io::Result<Arc<dyn File>> {
         let file = self.disk.open(path, open)?;
         Ok(match open {
-            // Read-only files are never synced.
+            // A read-only file is never synced, so it needs no wrapper that measures fsyncs.
             Open::Read => file,
             Open::Create | Open::Write => {
                 Arc::new(TimedFile { file, syncs: Arc::clone(&self.syncs) })

@@ -55,7 +55,8 @@ impl Log {
         entries: Vec<NewEntry>,
         done: &mut Option<Done>,
     ) -> Result<Vec<Header>, Error> {
-        // Inspecting the bodies is the expensive part, so do it before taking the lock.
+        // Parsing and validating the entries' bodies is the expensive part of an append, so do it
+        // before locking the log's state.
         let bodies = entries.iter().map(|e| self.inspect(e)).collect::<Result<Vec<_>, _>>()?;
 
         let segment_bytes = self.segment_bytes.load(Ordering::Relaxed);

@@ -68,8 +68,8 @@ impl Log {
             }
             let mut state = self.state();
             state.checkpoints.remove(&checkpoint.index);
-            // If the segment was deleted in the meantime, the next startup removes its checkpoint
-            // file.
+            // If the segment was deleted while we wrote its checkpoint, the file is left behind,
+            // and the next startup removes it.
             if let Some(segment) =
                 state.segments.iter().find(|s| s.first_index() == checkpoint.index)
             {
@@ -129,7 +129,8 @@ impl Log {
     }
 }
 
-/// The start of a segment, whose file either exists or will be created by the next flush.
+/// The state of the log at the start of a segment, and whether that segment has a checkpoint. The
+/// segment's file may not exist until the next flush.
 struct Boundary {
     log_tail: LogTail,
     has_checkpoint: bool,
@@ -148,8 +149,8 @@ impl State {
         })
     }
 
-    /// The first queued checkpoint, if it can be written. Its segment must have a written entry,
-    /// which implies that all earlier segments are synced.
+    /// The first queued checkpoint, if it can be written to disk now. That requires its segment to
+    /// have a written entry, which implies that all earlier segments are synced.
     fn next_checkpoint(&mut self) -> Option<Checkpoint> {
         if self.poison.is_some() {
             return None;

@@ -33,8 +33,9 @@ const KEY_BYTES: usize = 64;
 /// The memory limits of a compaction pass.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactLimits {
-    /// The maximum size of the offset map. When it is full, the pass stops early, and the next pass
-    /// continues from there and rereads all segments.
+    /// The memory limit of the map from each key to its newest offset, in bytes. When the map is
+    /// full, the pass compacts only up to the offset that it has reached. The next pass continues
+    /// from there and rereads all segments.
     pub keys_bytes_max: usize,
     /// The maximum decompressed size of a batch. Larger batches are not compacted.
     pub inflate_bytes_max: usize,
@@ -69,13 +70,14 @@ pub struct Compaction {
     log: Arc<Log>,
     since: u64,
     rule: Rule,
-    /// How far the log will be compacted after this pass, unless the offset map fills up.
+    /// The offsets up to which this pass should compact the log. It stops short of them if the map
+    /// from keys to their newest offsets reaches its memory limit.
     goal: Compacted,
     phase: Phase,
     report: CompactReport,
 }
 
-/// Decides which records to keep.
+/// Decides which records a compaction pass keeps and which it removes.
 #[derive(Debug)]
 struct Rule {
     limits: CompactLimits,
@@ -94,8 +96,8 @@ enum Phase {
     Keys(LogIndex),
     /// The pass is about to pick the next segment: the first that starts at or after this index.
     Segment(LogIndex),
-    /// The pass is checking whether the segment `closed` has any record to remove, and reads the
-    /// entry `next` next.
+    /// The pass is checking whether the segment `closed` has any record to remove. `next` is the
+    /// index of the entry at which the check continues.
     Check { closed: Closed, next: LogIndex },
     /// Rewriting a segment.
     Write(Box<Rewrite>),
@@ -130,7 +132,7 @@ impl Compaction {
         Self { log, since, rule, goal, phase, report: CompactReport::default() }
     }
 
-    /// Processes about `bytes` more bytes. Blocks.
+    /// Continues the compaction pass, processing about `bytes` bytes of the log. Blocks.
     ///
     /// # Errors
     /// Corruption, an I/O error, or [`Error::Gone`] if the log was truncated or purged
@@ -250,7 +252,7 @@ impl Rule {
         self.keys_bytes >= self.limits.keys_bytes_max
     }
 
-    /// Adds an entry's keys to the offset map.
+    /// Adds the keys of an entry's records to the map from keys to their newest offsets.
     fn note(&mut self, entry: &Entry) -> Result<(), Error> {
         let mut added = 0;
         for (info, part) in batches(entry)? {
@@ -337,7 +339,8 @@ impl Rule {
     }
 
     /// Returns the compacted batch and the number of records removed, or `None` if it is unchanged.
-    /// An error means that the batch cannot be decompressed here. It is not corrupt, and is kept.
+    /// An error means that this broker cannot decompress the batch. The caller does not treat that
+    /// as corruption, and keeps the batch as it is.
     fn retain(&self, info: &Info, part: &Bytes) -> Result<Option<(Bytes, u64)>, BatchError> {
         let view = BatchView::new(part)?;
         if view.is_control() {
@@ -380,8 +383,9 @@ fn each_key(
     batch::each_key(part, inflate_bytes_max, each).is_ok()
 }
 
-/// Translates an offset in a batch to the log's offset. A cached batch may not have its real base
-/// offset yet.
+/// Converts a record's `offset`, as decoded from a batch whose bytes have the base offset `base`,
+/// to its offset in the partition. The two can differ, because the bytes of a cached batch may not
+/// have the assigned base offset yet.
 fn placed(info: &Info, base: Offset, offset: Offset) -> Offset {
     info.base_offset.plus(offset.0 - base.0)
 }

@@ -50,7 +50,8 @@ impl Compacted {
         }
     }
 
-    /// Durably resets the progress by deleting the file.
+    /// Durably deletes the file that stores the compaction progress, so that the whole log counts
+    /// as not compacted.
     pub(super) fn forget(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
         if disk::remove_if_exists(disk, &Self::path(dir))? {
             disk.sync_dir(dir)?;
@@ -125,7 +126,7 @@ impl Log {
         self.set_compacted(lower)
     }
 
-    /// Durably stores the progress. The caller holds the maintenance lock.
+    /// Durably stores how far the log is compacted. The caller holds the maintenance lock.
     fn set_compacted(&self, compacted: Compacted) -> io::Result<()> {
         disk::replace(&*self.env.disk, &Compacted::path(&self.dir), &compacted.encode())?;
         self.state().compacted = compacted;

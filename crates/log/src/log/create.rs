@@ -80,8 +80,8 @@ fn prepare_create(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
         return Err(OpenError::Exists { group });
     }
     if env.disk.exists(&dir).map_err(io("check for"))? {
-        // If `votes.log` has no record of this directory, the replica's vote was lost. Don't
-        // overwrite its data.
+        // If a log directory exists but `votes.log` has no record of its Raft group, the replica's
+        // vote was lost. Don't overwrite the data in that directory.
         if record.is_none() {
             return Err(OpenError::Exists { group });
         }
@@ -145,7 +145,8 @@ fn sibling_dir(env: &Env, group: RaftGroupId, extension: &str) -> PathBuf {
     env.data.join(format!("{group}.{extension}"))
 }
 
-/// Durably builds an empty log in `<group>.new`. The returned segment already has its final path.
+/// Durably builds an empty log in the temporary directory `<group>.new`. The returned segment
+/// already refers to the path that its file will have once the directory is renamed into place.
 pub(super) fn build(env: &Env, head: Head, checkpoint: &Checkpoint) -> Result<Segment, Failure> {
     let segment = build_with(env, head, Some(checkpoint), |segment| {
         segment.writer()?.sync_all()?;
@@ -166,7 +167,8 @@ fn build_with<T>(
 ) -> Result<T, Failure> {
     let dir = sibling_dir(env, head.group, "new");
     let built = lay_out(env, &dir, head, checkpoint).and_then(|segment| {
-        // The file is deleted on ENOSPC, so even a failed fsync is safe to retry.
+        // On ENOSPC the new segment file is deleted and a retry starts from scratch, so here even a
+        // failed fsync is safe to retry.
         let filled = fill(segment).map_err(Failure::of_write)?;
         env.disk.sync_dir(&dir)?;
         Ok(filled)
@@ -225,7 +227,8 @@ pub(super) fn finish_switch(env: &Env, group: RaftGroupId) -> io::Result<bool> {
         }
         env.disk.rename(&new, &dir)?;
     }
-    // Sync even if we renamed nothing: the previous process may have died between rename and sync.
+    // Sync the data directory even if we renamed nothing: the previous process may have died after
+    // its rename but before syncing it.
     env.disk.sync_dir(&env.data)?;
     disk::remove_tree(&*env.disk, &new)?;
     disk::remove_tree(&*env.disk, &sibling_dir(env, group, "old"))?;

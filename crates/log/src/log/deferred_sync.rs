@@ -75,7 +75,7 @@ impl Log {
         self.env.votes.enable_deferred_sync(self.group, Box::new(recorded));
     }
 
-    /// Whether these entries may complete before they are synced.
+    /// Whether the append of these entries may be acknowledged before they are synced to disk.
     pub(super) fn may_defer_sync(&self, entries: &[CachedEntry]) -> bool {
         self.deferred_sync.wanted.load(Ordering::Acquire)
             && self.deferred_sync.recorded.load(Ordering::Acquire)
@@ -109,7 +109,8 @@ impl Log {
             (Arc::clone(state.last()), state.written.next_index())
         };
         let bytes = segment.end();
-        // If a flush rolls the segment concurrently, that flush syncs the rest of it.
+        // If a concurrent flush rolls this segment, that flush syncs the entries that are written
+        // to it after our sync.
         if let Err(err) = self.sync_segment(&segment) {
             self.poison(err);
             self.mark_behind_if_unsynced();
@@ -130,7 +131,8 @@ impl Log {
             return;
         }
         if let Err(err) = Self::mark_behind(&self.env, self.group) {
-            // The log has already failed, and keeps reporting that first error instead of this one.
+            // The marker could not be written. The log has already failed, so it keeps reporting
+            // its first error instead of this one.
             self.poison(io::Error::other(err));
         }
     }

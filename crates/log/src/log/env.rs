@@ -52,8 +52,9 @@ impl fmt::Debug for Env {
 /// The configuration of a log.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// A segment is rolled before it exceeds this size. Default 64 MiB. Smaller: more files and
-    /// checkpoints. Larger: retention is coarser and recovery reads more.
+    /// A segment is rolled before it exceeds this size. Default 64 MiB. Smaller segments mean more
+    /// files and checkpoints. With larger ones, retention deletes data in bigger steps, and
+    /// recovery reads more.
     pub segment_bytes: u64,
     /// The distance in bytes between the entries that a segment's sparse index points to, like
     /// Kafka's `index.interval.bytes`. Default 4 KiB. A smaller value makes index files larger. A

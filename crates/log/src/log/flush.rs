@@ -180,14 +180,15 @@ impl Log {
                 continue;
             }
             match segment.write_index() {
-                // Drop the index from memory. Readers at the end of the log use the entry cache,
-                // and other readers reload the index file.
+                // The index is now on disk, so drop it from memory. Readers at the end of the log
+                // use the entry cache, and other readers reload the index file.
                 Ok(()) => segment.release(),
                 Err(Failure::Full(_)) => {
                     self.state().unindexed.push_front(segment);
                     return;
                 }
-                // The entries are durable, and the index can be rebuilt from them.
+                // Ignore the failure to write the index file: the segment's entries are durable,
+                // and the index can be rebuilt from them.
                 Err(Failure::Final(_)) => segment.release(),
             }
         }
@@ -245,7 +246,7 @@ impl Log {
         Ok(segment)
     }
 
-    /// Writes a run of entries to one segment, and syncs them if `syncs` is set.
+    /// Writes consecutive entries to one segment, and syncs them if `syncs` is set.
     fn write_run(
         &self,
         run: &[CachedEntry],
@@ -259,7 +260,8 @@ impl Log {
         match encoded.write(&*file, start).map_err(Failure::of_write) {
             Err(Failure::Full(_)) if canary!(FullDiskAcked) => {}
             Err(full @ Failure::Full(_)) => {
-                // On ENOSPC, truncate the partial write: votes and metadata need the space more.
+                // On ENOSPC, truncate the partial write to free its space. Raft votes and cluster
+                // metadata need that space more urgently.
                 segment.truncate_file(&*file, start)?;
                 return Err(full);
             }

@@ -26,8 +26,8 @@ impl Log {
         self.state().log_tail
     }
 
-    /// Whether the log has reached `index`. Always true for index 0, which callers use to mean
-    /// "none".
+    /// Whether the log's last entry is at or after `index`. Always true for index 0, which callers
+    /// pass when they require no particular index.
     #[must_use]
     pub fn has_reached(&self, index: LogIndex) -> bool {
         index == LogIndex::ZERO || self.log_tail().last.is_some_and(|last| last.index >= index)
@@ -82,7 +82,8 @@ impl Log {
             if let Some(at) = state.cached_at_index(index) {
                 return Ok(Some(state.cached[at].header.position));
             }
-            // A segment's header stores the position of the entry before it.
+            // If `index` is the entry just before a segment, that segment's header has its term, so
+            // no disk read is needed.
             if let Some(at) = state.segment_of(index.next())
                 && let Some(before) = state.segments[at].head.log_tail.last
                 && before.index == index
@@ -278,7 +279,7 @@ impl Log {
     }
 }
 
-/// The remaining bytes of a read's size limit.
+/// How many more bytes a read may return before it reaches its size limit.
 pub(super) struct ByteBudget(pub(super) usize);
 
 impl ByteBudget {

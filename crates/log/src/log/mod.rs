@@ -179,7 +179,8 @@ impl Log {
         self.state().cached.front().is_some_and(|first| first.header.position.index < end)
     }
 
-    /// Marks a segment as recently read.
+    /// Marks a segment as recently read, so that the broker's cache keeps its file open and its
+    /// index loaded.
     fn touch(&self, segment: &Arc<Segment>) {
         self.config.cache.touch(&self.me, segment);
     }

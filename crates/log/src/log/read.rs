@@ -101,7 +101,8 @@ impl Log {
                 read.next = info.next_offset();
                 last_bytes = bytes.len();
             }
-            // Stop if a batch of the same size would not fit: reading it would be wasted I/O.
+            // Stop if another batch as large as the last one would exceed the size limit. The next
+            // batch probably would too, so reading it would be wasted I/O.
             read.next < end && budget.0 >= last_bytes
         })?;
         Ok(read)
@@ -262,7 +263,8 @@ impl State {
 }
 
 impl Read {
-    /// The result of a read at `from` that found `batches`, each in one piece.
+    /// Builds the result of a read that started at offset `from` and found `batches`. Each batch
+    /// becomes one contiguous buffer, which may require copying it.
     #[must_use]
     pub fn copied(batches: Vec<SharedBatch>, from: Offset) -> Self {
         let next = batches.last().map_or(from, SharedBatch::next_offset);

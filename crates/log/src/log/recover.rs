@@ -177,7 +177,8 @@ impl Recovery<'_> {
             let is_last = names.logs.last() == Some(&index);
             match self.segment(index, is_last)? {
                 Some(segment) => segments.push_back(Arc::new(segment)),
-                // The header is synced before any entry is written, so this file had no entries.
+                // The last segment's header is incomplete. A header is synced before any entry is
+                // written, so this file had no entries and can be removed.
                 None if is_last && names.logs.len() > 1 && index >= self.mark => {
                     let path = self.dir.join(file_name(index, "log"));
                     self.env.disk.remove_file(&path).map_err(self.io("remove", &path))?;
@@ -251,7 +252,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Verifies all checkpoints. Returns the position in `segments` of the newest valid one.
+    /// Verifies the checkpoint files of all segments. Returns the position in `segments` of the
+    /// newest segment whose checkpoint is valid.
     fn load_checkpoints(
         &mut self,
         names: &Names,
@@ -329,7 +331,8 @@ impl Recovery<'_> {
                 let index = Some(log_tail.next_index());
                 return Err(self.corrupt(segment, segment.end(), index, reason));
             }
-            // The index can be rebuilt, so ignore errors: a log on a full disk must still open.
+            // Ignore a failure to write the segment's index file. The index can be rebuilt, and a
+            // log on a full disk must still open.
             let _ = segment.write_index();
             segment.release();
         }

@@ -20,7 +20,7 @@ use crate::segment::{Head, RECYCLED, Segment};
 /// longer.
 pub const RECYCLE_ROUNDS: usize = 6;
 
-/// The files that a log keeps for recycling.
+/// The files of deleted segments that a log keeps, so that new segments can reuse them.
 #[derive(Debug, Default)]
 pub(super) struct RecycledFiles {
     /// The maximum number of files to keep.
@@ -159,7 +159,8 @@ impl Log {
     /// Creates the next segment, recycling a file if one is available. The caller holds the flush
     /// lock.
     pub(super) fn next_file(&self, path: PathBuf, head: Head) -> Result<Segment, Failure> {
-        // Reuse the newest file, so that surplus files grow old and expire.
+        // Reuse the most recently kept file. If the log keeps more files than it needs, the oldest
+        // ones then stay unused until they expire and are deleted.
         let file = self.state().recycled_files.kept.pop_back();
         let recycled = match &file {
             Some(file) => Segment::recycle(&self.env.disk, &file.path, path.clone(), head)?,

@@ -41,8 +41,8 @@ pub struct SegmentRepair {
     rewrite: Rewrite,
     /// Scans the corrupt file.
     scanner: Scanner,
-    /// The next intact entry that has not been copied yet. `None` means that all remaining entries
-    /// must be fetched.
+    /// The next intact entry of the corrupt file that has not been copied to the new file yet.
+    /// `None` means that all remaining entries must be fetched from another replica.
     intact: Option<NewEntry>,
 }
 
@@ -102,7 +102,8 @@ impl SegmentRepair {
         self.rewrite.end_offset()
     }
 
-    /// The entries to fetch next. The range is empty when there is nothing left to fetch.
+    /// The indexes of the entries that the repair needs next from another replica. The range is
+    /// empty when there is nothing left to fetch.
     #[must_use]
     pub fn wanted(&self) -> Range<LogIndex> {
         let Range { start, end } = self.rewrite.missing();
@@ -131,7 +132,8 @@ impl SegmentRepair {
         let segment = Arc::clone(rewrite.segment());
         let aside = segment.path_with(CORRUPT_COPY);
         let disk = &*log.env.disk;
-        // Copy before taking the lock that blocks truncation: bad sectors can make this very slow.
+        // Save a copy of the corrupt file before taking the lock that blocks truncation, because
+        // bad sectors can make copying very slow.
         let kept = save_copy(disk, &segment.path, &aside);
         let finished = kept.map_err(Error::io("save a copy of", &segment.path)).and_then(|()| {
             // Mark the segment as not compacted once more: a compaction may have started since the
@@ -154,8 +156,8 @@ impl SegmentRepair {
             match self.rewrite.push(vec![entry]) {
                 Ok(()) => self.intact = self.scanner.next_intact().map(as_new),
                 Err(err @ Error::Io { .. }) => return Err(err),
-                // The CRC is valid but the entry does not belong here, as after a misdirected
-                // write.
+                // The entry's CRC is valid, but it does not continue the log at this point. That
+                // can happen if the disk wrote it to the wrong place.
                 Err(_) => break,
             }
         }
@@ -163,7 +165,8 @@ impl SegmentRepair {
     }
 }
 
-/// Converts a scanned entry into one that can be written again.
+/// Converts an entry that was read from the corrupt file into one that can be written to the new
+/// file.
 fn as_new(entry: Scanned) -> NewEntry {
     let header = entry.envelope.header;
     NewEntry {

@@ -164,7 +164,8 @@ impl Rewrite {
     pub(super) fn finish(mut self, prepare: impl FnOnce() -> io::Result<()>) -> Result<(), Error> {
         let (log, Closed { segment, end, truncations }) = (Arc::clone(&self.log), self.old.clone());
         let failed = Error::io("replace segment", &segment.path);
-        // Sync before taking the lock: it is slow, and no other thread uses this file yet.
+        // Sync the new file before taking the maintenance lock: the sync is slow, and no other
+        // thread uses this file yet.
         self.file.sync_all().map_err(failed)?;
         let _maintenance = lock(&log.maintenance_lock);
         log.alive()?;
@@ -183,9 +184,9 @@ impl Rewrite {
         self.switch().map_err(|err| log.poisoned_by(err))
     }
 
-    /// Switches readers to the new segment through its open file, then renames it over the old
-    /// file. The path always names a complete segment, and a crash before the rename leaves the old
-    /// one.
+    /// Replaces the old segment with the new one: first in memory, where readers use the new file's
+    /// open handle, and then on disk, by renaming the new file over the old one. The path always
+    /// names a complete segment, and a crash before the rename leaves the old one.
     fn switch(&mut self) -> io::Result<()> {
         let (log, old) = (&self.log, &self.old.segment);
         let disk = &log.env.disk;
@@ -203,7 +204,8 @@ impl Rewrite {
             // Mark the old segment as deleted under the lock. A reader that no longer finds it in
             // the log then gets `Error::Gone` and retries.
             old.kill();
-            // Evict the cached entries, which still hold the uncompacted records.
+            // Evict the segment's entries from the cache, where they may still have records that
+            // compaction removed from the new file.
             state.evict(self.old.end.next_index())
         };
         log.config.cache.give_back(freed);
@@ -222,7 +224,7 @@ impl Drop for Rewrite {
     fn drop(&mut self) {
         if !self.is_in_place {
             let path = path(&self.old.segment, self.head.generation);
-            // If this fails, the next recovery removes the file.
+            // If the temporary file cannot be removed now, recovery removes it at the next startup.
             let _ = self.log.env.disk.remove_file(&path);
         }
     }

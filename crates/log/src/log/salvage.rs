@@ -181,8 +181,8 @@ impl Log {
         self.flush_all()?;
         let end = self.synced_end();
         let finish = || {
-            // The log may be shorter than before. That is safe: the leader has every committed
-            // entry.
+            // The repaired log may be shorter than before, so lower the index that `votes.log`
+            // records as synced. That is safe: the leader has every committed entry.
             self.env.votes.lower_mark(self.group, end)?;
             self.env.votes.raise_mark(self.group, end);
             let disk = &*self.env.disk;

@@ -85,7 +85,7 @@ impl Scrub {
         Self { log, from: first, to: first.next(), scan: None }
     }
 
-    /// Checks about `bytes` more bytes. Blocks.
+    /// Continues the scrub, verifying about `bytes` bytes of the log. Blocks.
     ///
     /// # Errors
     /// An I/O error that is not corruption, or the log is closed.
@@ -94,7 +94,8 @@ impl Scrub {
         self.log.alive()?;
         let Some(mut scan) = self.scan.take() else { return self.begin(bytes) };
         let found = scan.read(bytes as u64);
-        // A concurrent truncation or purge invalidates the result. Rescan what remains.
+        // If the segment was truncated or deleted during the read, the result means nothing. Start
+        // again at this segment, or at the next one if it is gone.
         if scan.segment.check_unchanged(&scan.scanner).is_err() {
             self.from = scan.segment.first_index();
             return Ok(Scrubbed::Clean(0));
@@ -135,7 +136,8 @@ impl Scrub {
             },
         };
         let head_is_valid = match segment.head_is_valid() {
-            // The segment was purged, truncated or rewritten concurrently. That is handled below.
+            // The segment was purged, truncated or rewritten concurrently, so this is not
+            // corruption. The check below skips the segment.
             Err(_) if !self.log.contains_segment(&segment) => false,
             Err(err) if err.is_damage() => false,
             held => held?,
@@ -152,7 +154,8 @@ impl Scrub {
                 format!("{path}: segment header is corrupt"),
             ));
         }
-        // Scan the entries even if the checkpoint is corrupt.
+        // Store the scan before reporting a corrupt checkpoint, so that the next step still
+        // verifies the segment's entries.
         self.scan = Some(scan);
         if !checkpoint_is_valid {
             let is_first = self.log.first_index() == segment.first_index();
@@ -229,7 +232,8 @@ impl Log {
         let segment = &scan.segment;
         let _maintenance = lock(&self.maintenance_lock);
         self.alive()?;
-        // After a concurrent purge, truncation or rewrite, these ranges may hold other data.
+        // Write no zeros if the segment was purged, truncated or rewritten since the scan. The byte
+        // ranges that were padding may hold other data by now.
         if segment.check_unchanged(&scan.scanner).is_err() {
             return Ok(None);
         }
@@ -249,7 +253,8 @@ impl Log {
         if self.state().awaits_index(segment) {
             return;
         }
-        // Ignore read errors: they affect no entry, and a reader that needs the index reports them.
+        // Ignore errors from reading the index file: they affect no entry, and a reader that needs
+        // the index reports them.
         let is_whole = segment.stored_index().map_or(true, |stored| stored.is_some());
         if !is_whole && segment.with_index(|_| ()).is_ok() {
             self.state().unindexed.push_back(Arc::clone(segment));

@@ -118,7 +118,8 @@ impl State {
         Self { log_tail: written, written, synced_end, segments, fill, ..Self::default() }
     }
 
-    /// Panics if the positions or the cache contradict each other. It takes constant time.
+    /// Panics if the log's end positions (appended, written and synced) or its cached entries
+    /// contradict each other. The check takes constant time.
     pub(super) fn assert_invariants(&self) {
         let (written_end, log_end) = (self.written.next_index(), self.log_tail.next_index());
         assert!(self.last().first_index() <= self.synced_end, "closed segments are synced");

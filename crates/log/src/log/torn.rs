@@ -47,7 +47,8 @@ impl Log {
     }
 }
 
-/// Writes the marker durably. Recovery calls this before it truncates the tail.
+/// Durably creates the marker file that records a discarded torn tail (an incomplete last write).
+/// Recovery calls this before it truncates the tail.
 pub(super) fn write_marker(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let path = dir.join(TORN);
     if !disk.exists(&path)? {

@@ -54,7 +54,8 @@ impl Log {
             let truncation = self.plan_truncation(end)?;
             let lowered = self.env.votes.try_lower_mark(self.group, truncation.end);
             lowered.map_err(|err| self.failed(err))?;
-            // Start over if entries were appended during the I/O above.
+            // If entries were appended during the I/O above, the planned truncation is stale, so go
+            // around the loop again.
             if let Some(dropped) = self.truncate_memory(&truncation) {
                 break (truncation, dropped);
             }
@@ -70,7 +71,7 @@ impl Log {
         Ok(())
     }
 
-    /// Flushes until nothing is pending.
+    /// Flushes repeatedly, until no appended entry is waiting to be written.
     pub(super) fn flush_all(&self) -> Result<(), Error> {
         while self.state().has_pending() {
             self.alive()?;
@@ -117,8 +118,8 @@ impl Log {
             state.written = truncation.log_tail;
             state.synced_end = state.synced_end.min(truncation.end);
             state.fill = truncation.position;
-            // A closed segment may be active again. A running compaction would skip it, so keep
-            // that pass from saving its progress.
+            // The truncation may have made a closed segment active again. A running compaction pass
+            // would skip that segment, so keep the pass from recording it as compacted.
             state.uncompactions += 1;
             (state.truncate_cache(truncation.end), dropped)
         };

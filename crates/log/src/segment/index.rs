@@ -6,10 +6,10 @@ use tidelog_types::{LogIndex, Offset, Timestamp};
 use crate::entry::Header;
 use crate::wire::Reader;
 
-/// When an index is rebuilt from its segment, it points to one entry per this many bytes.
+/// The distance in bytes between indexed entries, when a sparse index is rebuilt from its segment.
 pub(crate) const REBUILD_EVERY_BYTES: u64 = 4096;
 
-/// An index point: the location of one entry in the segment.
+/// One row of the sparse index (a point), which gives the location of one entry in the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Point {
     pub(crate) index: LogIndex,
@@ -46,7 +46,7 @@ const FORMAT: u32 = 1;
 const POINT_BYTES: usize = 32;
 
 impl Index {
-    /// The size of the index file's header, which precedes the points.
+    /// The size of the index file's header, which precedes the locations of the indexed entries.
     pub(crate) const HEAD_BYTES: usize = 48;
 
     /// Updates the index for a newly written entry. The entry's location is added only if it is at
@@ -102,8 +102,9 @@ impl Index {
         Some(self.points[count.checked_sub(1)?])
     }
 
-    /// Removes the points from `index` on. The newest timestamp may then belong to a truncated
-    /// entry. That is safe: a search by time may start too early, but never too late.
+    /// Removes the entries from Raft index `index` on from the sparse index. The segment's newest
+    /// timestamp is not recomputed, so it may belong to a truncated entry. That is safe: a search
+    /// by time may start too early, but never too late.
     pub(crate) fn truncate(&mut self, index: LogIndex) {
         let keep = self.points.partition_point(|point| point.index < index);
         self.points.truncate(keep);
@@ -155,7 +156,8 @@ impl Index {
         Some(Self { points, newest })
     }
 
-    /// Reads only the newest record timestamp, from the first [`Index::HEAD_BYTES`].
+    /// Decodes only the segment's newest record timestamp, from the first [`Index::HEAD_BYTES`]
+    /// bytes of an index file.
     pub(crate) fn decode_newest(
         bytes: &[u8],
         generation: u64,

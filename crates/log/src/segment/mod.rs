@@ -59,7 +59,7 @@ pub(crate) struct Segment {
     file_end: AtomicU64,
     /// Whether the space after `end` holds a recycled file's old data instead of zeros.
     recycled: AtomicBool,
-    /// The position below which the kernel was advised to drop the cached pages.
+    /// The byte position below which the kernel was advised to drop this file from the page cache.
     uncached_end: AtomicU64,
     /// For each truncation so far, the byte position at which the file was cut. A reader uses this
     /// to detect that the bytes that it read have since been replaced.
@@ -153,7 +153,8 @@ impl Segment {
                 return Ok(Arc::clone(file));
             }
         }
-        // Open without holding the lock. If two readers race, one handle is simply dropped.
+        // Open the file without holding the lock. If two readers open it at the same time, one of
+        // the two handles is simply dropped.
         let opened = disk::open_to_read(&*self.disk, &self.path);
         self.alive()?;
         let file = opened.map_err(Error::io("open segment", &self.path))?;
@@ -238,7 +239,8 @@ impl Segment {
     fn load_index(&self) -> Result<Index, Error> {
         match self.stored_index()? {
             Some(index) => Ok(index),
-            // The index holds no information of its own, so rebuild it from the entries.
+            // There is no usable index file, so rebuild the index by scanning the segment's
+            // entries.
             None => self.rebuild_index(),
         }
     }
@@ -272,8 +274,8 @@ impl Segment {
         .map(drop)
     }
 
-    /// Starts a scan at the index point that `lookup` returns, or else at the first entry. The scan
-    /// reads up to `chunk` bytes at a time. May block.
+    /// Starts a scan at the entry that `lookup` picks from the sparse index, or at the first entry
+    /// if it picks none. The scan reads up to `chunk` bytes at a time. May block.
     pub(crate) fn seek(
         &self,
         chunk: usize,

@@ -15,10 +15,11 @@ use crate::disk::{self, File, Open};
 use crate::envelope::ALIGN;
 use crate::full_disk::Failure;
 
-/// The most space that is preallocated at once. A small segment preallocates only its current size.
+/// The most space that is preallocated at once. A segment that is smaller than this preallocates
+/// only as many bytes as it already holds.
 const PREALLOCATE_BYTES_MAX: u64 = 256 * 1024;
 
-/// Writes larger than this don't preallocate.
+/// Space is preallocated only after writes of at most this many bytes.
 const SMALL_BYTES_MAX: u64 = 32 * 1024;
 
 /// The allocation unit of most file systems.
@@ -63,7 +64,8 @@ impl Segment {
         Ok(true)
     }
 
-    /// Durably overwrites the given ranges, which must be padding, with zeros.
+    /// Durably overwrites the given byte ranges of the file with zeros. They must hold only the
+    /// padding between entries.
     pub(crate) fn zero_padding(&self, places: &[Range<u64>]) -> io::Result<()> {
         let file = self.disk.open(&self.path, Open::Write)?;
         for place in places {

@@ -34,7 +34,8 @@ impl Segment {
         head: Head,
     ) -> io::Result<Option<Self>> {
         let file = match disk.open(source, Open::Write) {
-            // The file was deleted, for example by an operator freeing disk space.
+            // The file that was kept for reuse has been deleted, for example by an operator freeing
+            // disk space.
             Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened?,
         };
@@ -60,9 +61,10 @@ impl Segment {
         Ok(Some(segment))
     }
 
-    /// The bytes to write after entries that end at `end`. It is empty unless old data follows. The
-    /// marker is padded to a block boundary, so the kernel need not read the rest of the block. The
-    /// caller holds the flush lock.
+    /// The marker to write after the entries, which end at byte `end`, to separate them from the
+    /// old data in a reused file. It is empty if no old data follows. The marker is padded to a
+    /// block boundary, so that the kernel need not read the rest of the block from disk. The caller
+    /// holds the flush lock.
     pub(crate) fn end_mark(&self, end: u64) -> Vec<u8> {
         let Some(file_end) = self.leftovers_behind(end) else { return Vec::new() };
         let mut mark = end_mark(self.head.generation).to_vec();
@@ -83,7 +85,8 @@ impl Segment {
         self.leftovers_behind(self.end()).is_some()
     }
 
-    /// The file's length, if data from before it was recycled follows `position`.
+    /// The file's length, if this is a reused file that still has a deleted segment's data after
+    /// byte `position`.
     fn leftovers_behind(&self, position: u64) -> Option<u64> {
         let file_end = self.file_end.load(Ordering::Relaxed);
         (self.recycled.load(Ordering::Relaxed) && position < file_end).then_some(file_end)

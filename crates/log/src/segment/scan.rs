@@ -101,8 +101,8 @@ impl Scanner {
         }
     }
 
-    /// Makes the first read `bytes` long and later reads small, for callers that know how much they
-    /// need.
+    /// Sets the size of the scan's first disk read to `bytes`, and of later reads to the small
+    /// default. This suits callers that know how many bytes they need.
     pub(crate) const fn at_once(mut self, bytes: usize) -> Self {
         (self.next_bytes, self.chunk_bytes) = (bytes, super::CHUNK_BYTES);
         self
@@ -171,7 +171,8 @@ impl Scanner {
         let (no_envelope, truncated) = (flaw("no entry header found"), flaw("entry is truncated"));
         let fixed = self.window(ENVELOPE_BYTES_MIN)?;
         let extent = Extent::peek(&fixed, self.generation).ok_or(no_envelope)?;
-        // Check the length before reading, so that a corrupt one cannot cause a huge allocation.
+        // Check the entry's length against the end of the scan before reading, so that a corrupt
+        // length cannot cause a huge allocation.
         if extent.padded() > self.end - self.position {
             return Err(truncated);
         }

@@ -26,7 +26,7 @@ pub(crate) fn newest_in_batch(info: &Info, batch: &Bytes) -> Timestamp {
     }
     let records = batch::records(batch, DECOMPRESSED_BYTES_MAX).into_iter().flatten();
     let timestamps = records.map_while(Result::ok).map(|record| record.timestamp);
-    // Without readable records, the base timestamp is the best estimate.
+    // If the batch's records cannot be decoded, its base timestamp is the best estimate.
     timestamps.max().unwrap_or(info.base_timestamp)
 }
 

@@ -61,7 +61,7 @@ impl Image {
         Arc::make_mut(self.files.entry(file).or_default())
     }
 
-    /// The total size of all files that still have a name.
+    /// The total size of all files that are listed in a directory. Deleted files do not count.
     pub(super) fn used(&self) -> u64 {
         let named = |inode: &Inode| self.files.get(inode).map_or(0, |bytes| bytes.len() as u64);
         self.dirs.values().flat_map(BTreeMap::values).map(named).sum()
@@ -106,7 +106,7 @@ impl Image {
         last.map_or(0, |inode| inode.0 + 1)
     }
 
-    /// Removes the files and directories that have no name.
+    /// Frees the files and directories that no directory lists any more.
     pub(super) fn sweep(&mut self) {
         let named: BTreeSet<Inode> =
             self.dirs.values().flat_map(BTreeMap::values).copied().chain([ROOT]).collect();
@@ -164,7 +164,7 @@ impl Image {
         0xff_u8.hash(hasher);
     }
 
-    /// Every file's path and length, for messages.
+    /// Lists every file's path and length, for the messages of failed tests.
     #[must_use]
     pub fn listing(&self) -> Vec<(String, usize)> {
         let mut out = Vec::new();

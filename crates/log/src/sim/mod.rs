@@ -41,9 +41,9 @@ pub struct Fault {
     pub action: Action,
     /// Only paths that contain this text are affected.
     pub path: String,
-    /// The number of matching calls that succeed first.
+    /// The number of matching calls that succeed before the failures begin.
     pub after: u64,
-    /// The number of matching calls that then fail.
+    /// The number of matching calls that fail once the failures have begun.
     pub times: u64,
 }
 
@@ -365,7 +365,7 @@ impl Disk for SimDisk {
 struct SimFile {
     disk: SimDisk,
     file: Inode,
-    /// The path that the file was opened with, which faults are matched against.
+    /// The path that the file was opened with. Injected faults select files by this path.
     path: PathBuf,
     epoch: u64,
     writes: bool,
@@ -419,7 +419,8 @@ impl File for SimFile {
         let free = inner.free_bytes();
         let full = growth > free;
         if full {
-            // Write the part that fits, as a real file system does.
+            // The disk is too full for the whole write. Write the part that fits, as a real file
+            // system does.
             bytes.truncate(bytes.len().saturating_sub((growth - free) as usize));
         }
         inner.perform(Op::Write { file: self.file, position, bytes });

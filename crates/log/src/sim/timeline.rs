@@ -105,7 +105,7 @@ pub enum CrashPlan {
     Hole {
         /// The position of the write among the unsynced operations.
         nth: usize,
-        /// The position of the hole within the write.
+        /// The byte position, within the write, at which the lost bytes start.
         at: usize,
     },
     /// Each operation is lost, torn or kept at random, using this seed.
@@ -129,7 +129,8 @@ impl Timeline {
         Self { durable, unsynced: Vec::new() }
     }
 
-    /// Advances the timeline by one operation.
+    /// Records one disk operation. A sync makes the earlier operations on its file or directory
+    /// durable. Any other change is kept as unsynced.
     pub fn step(&mut self, op: &Op) {
         match op {
             Op::Sync { inode } => {
@@ -144,7 +145,8 @@ impl Timeline {
             }
             Op::Note(_) => {}
             op => {
-                // The contents of a file or directory can become durable before its own name does.
+                // If `op` creates a file or directory, add its inode to the durable contents now,
+                // without a name: its data can be synced before its parent directory is.
                 self.durable.ensure(op);
                 self.unsynced.push(op.clone());
             }
@@ -168,7 +170,7 @@ impl Timeline {
         &self.durable
     }
 
-    /// The durable contents, for injecting corruption.
+    /// Mutable access to the disk's durable contents, so that a test can corrupt them.
     pub(super) const fn durable_mut(&mut self) -> &mut Image {
         &mut self.durable
     }

@@ -13,7 +13,7 @@ use crate::error::OpenError;
 use crate::full_disk::Failure;
 use crate::wire::Reader;
 
-/// A file that is not longer than this is never compacted.
+/// The votes file is compacted only when it is larger than this many bytes.
 const COMPACT_BYTES_MIN: u64 = 64 * 1024;
 
 /// The file is compacted when it has more than this many records per Raft group.
@@ -166,7 +166,8 @@ impl VotesFile {
         })
     }
 
-    /// Whether to compact the file instead of appending `more` records.
+    /// Whether appending `more` records would make the votes file so large, for its number of Raft
+    /// groups, that it should be rewritten with only the newest record of each.
     pub(super) fn wants_compaction(&self, more: usize, groups: usize) -> bool {
         let records = self.next + more as u64;
         position(records) > COMPACT_BYTES_MIN && records > COMPACT_RATIO * groups as u64

@@ -20,8 +20,9 @@ impl VotesLog {
         }
     }
 
-    /// Flushes on the caller's thread. Waiting for the pool could deadlock: its threads may be
-    /// waiting for a lock that the caller holds.
+    /// Flushes the votes on the caller's thread, and checks that the record of `group` was written.
+    /// Waiting for the flusher's thread pool could deadlock: its threads may be waiting for a lock
+    /// that the caller holds.
     pub(super) fn flush_now(&self, group: RaftGroupId) -> Result<(), Failure> {
         self.flush();
         self.check_written(group)
@@ -41,7 +42,7 @@ impl VotesLog {
         }
     }
 
-    /// Requeues a batch that hit a full disk, for a later retry.
+    /// Requeues the vote records and callbacks of a flush that hit a full disk, for a later retry.
     fn put_back(&self, batch: Batch) {
         let mut state = self.state();
         state.waits_for_space = true;
@@ -98,7 +99,7 @@ impl FlushJob for VotesLog {
     }
 }
 
-/// The records and callbacks of one flush.
+/// The vote records that one flush writes, and the callbacks that it calls afterwards.
 struct Batch {
     dirty: Vec<(RaftGroupId, VoteRecord)>,
     /// The records of all Raft groups, if this flush should rewrite the whole file instead of

@@ -151,7 +151,8 @@ impl VotesLog {
     pub fn forget(&self, is_gone: impl Fn(RaftGroupId) -> bool) {
         let mut state = self.state();
         let State { groups, dirty, .. } = &mut *state;
-        // Keep dirty records, because a caller may be waiting for them to be written.
+        // Keep the records that have unwritten changes (`dirty`), because a caller may be waiting
+        // for that write.
         groups.retain(|group, record| !record.deleted || dirty.contains(group) || !is_gone(*group));
     }
 
@@ -297,7 +298,8 @@ impl VotesLog {
         let mut state = self.state();
         groups.iter().for_each(|(group, mark)| state.create(*group, *mark));
         drop(state);
-        // A flush writes all dirty records or none, so it is enough to check the first.
+        // A flush writes all changed records or none, so it is enough to check that the first Raft
+        // group's record was written.
         groups.first().map_or(Ok(()), |(group, _)| self.flush_now(*group))
     }
 
@@ -359,7 +361,8 @@ impl State {
         Ok(())
     }
 
-    /// Applies a non-urgent change to an existing record. Returns whether the record changed.
+    /// Changes a Raft group's record in memory without starting a flush, for changes that a crash
+    /// may safely lose. Returns whether the record changed.
     fn note(&mut self, group: RaftGroupId, change: impl FnOnce(&mut VoteRecord) -> bool) -> bool {
         // Ignore a Raft group without a record: it was never created, or has been forgotten.
         let changed = self.groups.get_mut(&group).is_some_and(change);

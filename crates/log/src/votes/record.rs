@@ -34,8 +34,8 @@ impl Vote {
 pub struct VoteRecord {
     /// The last vote.
     pub vote: Option<Vote>,
-    /// A position known to be committed. It is only a hint, and may be beyond the log's end after a
-    /// crash.
+    /// A log position that is known to be committed. It is only a hint for recovery: after a crash,
+    /// the local log may end before it.
     pub commit: Option<LogPosition>,
     /// Every entry *below* this index is known to be synced. The log may have synced further
     /// entries since.

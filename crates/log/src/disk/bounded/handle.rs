@@ -25,7 +25,7 @@ pub(super) struct Pool {
     has_warned: AtomicBool,
 }
 
-/// Which files may be closed.
+/// Which files may be closed to free a file descriptor.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Victim {
     /// A file that is synced and has not been used since the previous search for a file to close
@@ -41,7 +41,7 @@ impl Pool {
         Self { disk, table, open_files_max, next_id, has_warned }
     }
 
-    /// Closes files until one more may be opened, or until none can be closed.
+    /// Closes files until the number of open files is below the limit, or until none can be closed.
     fn close_excess_files(&self) {
         while self.table.open_files() >= self.open_files_max {
             if !self.has_warned.swap(true, Ordering::Relaxed) {
@@ -70,7 +70,8 @@ impl fmt::Debug for Pool {
     }
 }
 
-/// One opened file, with or without a descriptor.
+/// A file that a caller has opened. Its descriptor may be closed while the file is not in use, and
+/// is reopened on demand.
 #[derive(Debug)]
 pub(super) struct Handle {
     pub(super) id: HandleId,
@@ -78,13 +79,17 @@ pub(super) struct Handle {
     state: Mutex<State>,
 }
 
-/// Invariant: without a descriptor, either `writes_synced == writes` or `sync_failure` is set.
+/// The mutable state of a file handle.
+///
+/// Invariant: a file is synced before its descriptor is closed. So while `file` is `None`, either
+/// `writes_synced == writes` or `sync_failure` is set.
 #[derive(Debug, Default)]
 struct State {
-    /// Every operation in progress holds a clone.
+    /// The open file, or `None` while its descriptor is closed. Every operation in progress holds a
+    /// clone of the `Arc`, which keeps the descriptor from being closed.
     file: Option<Arc<dyn File>>,
     recently_used: bool,
-    /// Completed writes and truncations, including failed ones.
+    /// The number of completed writes and truncations of this file, including failed ones.
     writes: u64,
     /// How many of the `writes` a successful sync has covered.
     writes_synced: u64,
@@ -93,7 +98,8 @@ struct State {
 }
 
 impl Handle {
-    /// The open file. It is not closed while the caller holds it.
+    /// Returns the file, reopening it if its descriptor was closed. The descriptor stays open while
+    /// the caller holds the result.
     pub(super) fn file(self: &Arc<Self>, pool: &Pool) -> io::Result<Arc<dyn File>> {
         self.file_locked(&mut self.state.locked(), pool, self.reopen)
     }
@@ -168,8 +174,8 @@ impl BoundedFile {
         let reopen = if open == Open::Create { Open::Write } else { open };
         let handle = Arc::new(Handle { id, reopen, state: Mutex::default() });
         let file = Self { pool: Arc::clone(pool), handle: Arc::clone(&handle) };
-        // Register first and under the handle's lock, so that a concurrent rename waits for the
-        // open.
+        // Register the handle before opening its file, and hold the handle's lock for both steps,
+        // so that a concurrent rename of the file waits until it is open.
         let mut state = handle.state.locked();
         pool.table.register(&handle, path);
         handle.file_locked(&mut state, pool, open)?;
@@ -179,13 +185,15 @@ impl BoundedFile {
     fn write(&self, write: impl FnOnce(&dyn File) -> io::Result<()>) -> io::Result<()> {
         let file = self.handle.file(&self.pool)?;
         let written = write(&*file);
-        // Count the write while `file` is still held, so the descriptor cannot be closed unsynced.
+        // Count the write while we still hold `file`. Otherwise another thread could conclude that
+        // the file is synced, and close its descriptor without an fsync.
         self.handle.state.locked().writes += 1;
         written
     }
 
     fn sync(&self, sync: impl FnOnce(&dyn File) -> io::Result<()>) -> io::Result<()> {
-        // Writes that complete during the sync may not be covered by it.
+        // Note the number of writes before the sync starts, because the sync may not cover writes
+        // that complete while it runs.
         let (file, covered) = self.handle.file_to_sync(&self.pool)?;
         sync(&*file)?;
         let mut state = self.handle.state.locked();

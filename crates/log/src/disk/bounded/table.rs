@@ -1,4 +1,5 @@
-//! The table of handles: the path of each, and which of them hold a descriptor.
+//! The table of file handles. It tracks each handle's path, and which handles currently have an
+//! open file descriptor.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -70,7 +71,8 @@ impl Table {
         self.entries.locked().open.len()
     }
 
-    /// The next handle with a descriptor, round-robin.
+    /// Returns the next candidate for closing. Successive calls cycle through the handles that have
+    /// an open descriptor.
     pub(super) fn next_open(&self) -> Option<Arc<Handle>> {
         let mut entries = self.entries.locked();
         let (_, next) = entries.open.range(entries.clock_hand..).chain(&entries.open).next()?;
