@@ -15,9 +15,9 @@ pub enum Canary {
     AckBeforeFsync,
     /// A write that failed because the disk is full is treated as successful.
     FullDiskAcked,
-    /// A vote is never written.
+    /// A Raft vote is never written to disk.
     VoteNotSaved,
-    /// A vote is saved before the entries appended earlier are on disk.
+    /// A Raft vote is saved before the log entries that were appended earlier are on disk.
     VoteOvertakesAppend,
     /// A restarted leader resumes leading in its old term.
     LeaderRestored,
@@ -26,7 +26,8 @@ pub enum Canary {
     OrdinalNotChecked,
     /// Consumers can read records above the high watermark.
     ReadAboveCommit,
-    /// A saved commit index beyond the end of the log is trusted.
+    /// After a restart, a replica trusts its saved commit index even if its log ends before that
+    /// index.
     SavedCommitTrusted,
     /// A partition's checkpoints omit the producer state.
     ProducersForgotten,
@@ -44,11 +45,12 @@ pub enum Canary {
     DeposedLeaderServes,
     /// A purge deletes segments that still hold retained records.
     PurgeTakesRetained,
-    /// A purge deletes one more segment than the checkpoint allows.
+    /// Deleting old segments removes one too many, including the checkpoint that the remaining log
+    /// was meant to start from.
     PurgePassesStart,
     /// A delayed offset commit moves a consumer group's offset backwards.
     CommitGoesBack,
-    /// A member commits one more record than it has processed.
+    /// A consumer group member commits an offset that skips one record that it has not processed.
     CommitSkipsOne,
     /// An offset commit is accepted whatever its member epoch is.
     MemberEpochIgnored,

@@ -77,7 +77,7 @@ error_codes! {
     BrokerNotAvailable = 8, "BROKER_NOT_AVAILABLE", Retry;
     /// The batch is larger than `max.message.bytes`.
     MessageTooLarge = 10, "MESSAGE_TOO_LARGE", Invalid;
-    /// The coordinator is replaying its log.
+    /// The consumer group's coordinator is still loading its state from its log.
     CoordinatorLoadInProgress = 14, "COORDINATOR_LOAD_IN_PROGRESS", Retry;
     /// The consumer group's coordinator currently has no leader.
     CoordinatorNotAvailable = 15, "COORDINATOR_NOT_AVAILABLE", Retry;
@@ -111,7 +111,8 @@ error_codes! {
     InvalidRequest = 42, "INVALID_REQUEST", Invalid;
     /// The batch's sequence number does not follow that of the producer's last batch.
     OutOfOrderSequence = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER", Invalid;
-    /// The batch is a duplicate that is too old for its offset to be known.
+    /// The producer resent a batch that was already appended, but so long ago that the broker no
+    /// longer knows its offset.
     DuplicateSequence = 46, "DUPLICATE_SEQUENCE_NUMBER", Invalid;
     /// A newer instance of the producer exists.
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH", Fatal;
@@ -144,7 +145,7 @@ error_codes! {
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", Retry;
     /// The request was meant for another cluster.
     InconsistentClusterId = 104, "INCONSISTENT_CLUSTER_ID", Invalid;
-    /// The partition is not assigned to the member.
+    /// The partition is not assigned to this member of the consumer group.
     FencedMemberEpoch = 110, "FENCED_MEMBER_EPOCH", Invalid;
     /// The member's assignment has changed. The next heartbeat returns the new one.
     StaleMemberEpoch = 113, "STALE_MEMBER_EPOCH", Retry;

@@ -16,12 +16,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The environment variable that lists the enabled failpoints, each with a count of at least 1.
 pub const VARIABLE: &str = "TIDELOG_FAILPOINT";
 
-/// The moment within a step at which the process is killed.
+/// The moment at which a failpoint kills the process, relative to its operation (the step), such as
+/// a write or an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
     /// Before the step starts.
     Before,
-    /// Half of the bytes of a write are written.
+    /// In the middle of a write, after half of its bytes are written.
     Half,
     /// After the step, before its caller learns the result.
     After,
@@ -40,11 +41,12 @@ impl Phase {
 /// A failpoint: a place where the process can be killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Site {
-    /// The kind of file or the component that the step belongs to.
+    /// The kind of file or the component that performs the operation, such as `segment` or
+    /// `replica`.
     pub what: &'static str,
     /// The operation, such as `write` or `sync`.
     pub step: &'static str,
-    /// The moment within the step.
+    /// Whether the process is killed before, during or after the operation.
     pub phase: Phase,
 }
 
@@ -85,8 +87,8 @@ pub fn sites() -> impl Iterator<Item = Site> {
 fn phases(what: &str, step: &str) -> &'static [Phase] {
     match (what, step) {
         (_, "write") => &[Phase::Before, Phase::Half, Phase::After],
-        // A response has only a failpoint before it is sent. Losing it afterwards would be a
-        // network fault, not a crash.
+        // Sending a response has only a `Before` failpoint. Losing the response after it was sent
+        // would be a network fault, not a crash.
         ("answer", _) => &[Phase::Before],
         _ => &[Phase::Before, Phase::After],
     }
@@ -127,8 +129,8 @@ pub fn reached(what: &str, step: &str, phase: Phase) {
     }
 }
 
-/// Counts a hit, and returns the failpoint if it should kill the process now. The caller can do
-/// some work first, and then calls [`die`].
+/// Counts one more arrival at this failpoint, and returns the failpoint if it should kill the
+/// process now. The caller can then do some work, such as half of a write, before it calls [`die`].
 ///
 /// # Panics
 /// As [`reached`].
@@ -152,7 +154,7 @@ pub fn due(what: &str, step: &str, phase: Phase) -> Option<Site> {
 pub fn die(site: Site) -> ! {
     say(&format!("{DYING} {site}"));
     let killed = rustix::process::kill_process(rustix::process::getpid(), KILL);
-    // The signal is delivered before the call returns.
+    // A process that sends itself SIGKILL dies before `kill_process` returns.
     unreachable!("the process outlived SIGKILL: {killed:?}");
 }
 

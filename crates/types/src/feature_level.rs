@@ -29,7 +29,7 @@ impl FeatureLevel {
     /// Batches may be compressed with gzip or snappy.
     pub const CODECS: Self = Self(6);
 
-    /// Consumer groups of Kafka clients, and all of Kafka's topic configs.
+    /// Kafka clients may use consumer groups, and topics may set all of Kafka's topic configs.
     pub const KAFKA: Self = Self(7);
 
     /// The feature that this level enables, or `None` if this build does not know the level.

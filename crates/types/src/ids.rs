@@ -102,7 +102,7 @@ impl FromStr for TopicId {
     }
 }
 
-/// The text is not a valid topic id or Raft group id.
+/// The error for a string that cannot be parsed as a topic id or Raft group id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed topic id or Raft group id")]
 pub struct InvalidId;

@@ -1,6 +1,7 @@
 //! The hash that maps a record key to a partition, shared by clients and brokers.
 
-/// The partition of `key` among `partitions`, which must not be 0, as Kafka's producers choose it.
+/// Returns the partition that Kafka's producers choose for `key` in a topic with `partitions`
+/// partitions. `partitions` must not be 0.
 #[must_use]
 pub fn partition_for_key(key: &[u8], partitions: u32) -> u32 {
     // Like Kafka, clear the sign bit instead of taking the absolute value, which can overflow.

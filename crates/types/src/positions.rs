@@ -57,7 +57,7 @@ position! {
 }
 
 impl Offset {
-    /// The offset as the `i64` of the wire and of the batch header.
+    /// The offset as an `i64`, the type that it has on the wire and in a batch header.
     #[must_use]
     pub const fn to_wire(self) -> i64 {
         self.0 as i64
@@ -71,7 +71,7 @@ impl Offset {
 }
 
 impl Term {
-    /// The term as the `i32` leader epoch of the wire, `i32::MAX` when it does not fit.
+    /// The term as a Kafka leader epoch, which is an `i32`. A larger term becomes `i32::MAX`.
     #[must_use]
     pub const fn to_leader_epoch(self) -> i32 {
         if self.0 > i32::MAX as u64 { i32::MAX } else { self.0 as i32 }

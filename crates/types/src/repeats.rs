@@ -29,8 +29,8 @@ pub fn repeated() -> u64 {
     REPEATED.load(Ordering::Relaxed)
 }
 
-/// Decides whether to duplicate the current message. If so, returns the number of earlier
-/// duplicates.
+/// Decides whether to duplicate the message that the caller is about to send. If so, returns how
+/// many messages this process has duplicated before it.
 pub fn is_due() -> Option<u64> {
     if ON.load(Ordering::Relaxed) == 0 {
         return None;

@@ -152,7 +152,8 @@ impl Builder {
         Ok(batch.freeze())
     }
 
-    /// Timestamp deltas are relative to the timestamp of the first record.
+    /// The timestamp that the batch's timestamp deltas are relative to: that of its first record,
+    /// or of `record` if the batch is still empty.
     fn base_timestamp(&self, record: &NewRecord<'_>) -> Timestamp {
         if self.count == 0 { record.timestamp } else { self.base_timestamp }
     }

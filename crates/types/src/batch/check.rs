@@ -5,8 +5,8 @@ use super::record::Walk;
 use super::{BatchError, BatchView, Codec, Info, TimestampType};
 use crate::ProducerEpoch;
 
-/// The smallest record: one byte each for the length, attributes, two deltas, null key, null value
-/// and header count.
+/// The size of the smallest possible record: one byte each for the length, attributes, timestamp
+/// delta, offset delta, null key, null value and header count.
 const RECORD_BYTES_MIN: u64 = 7;
 
 /// The largest batch that any topic can allow, in bytes.
@@ -100,7 +100,8 @@ fn check_attributes(batch: &BatchView<'_>) -> Result<(), BatchError> {
     if batch.is_control() {
         return reject("control");
     }
-    // There is no transaction coordinator, so the transaction would never commit or abort.
+    // Reject transactional batches: Tidelog has no transaction coordinator, so the transaction
+    // would never commit or abort.
     if batch.is_transactional() {
         return reject("transactional");
     }

@@ -35,7 +35,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// Kafka's number, bits 0 to 2 of the attributes.
+    /// The codec's number in Kafka, which is stored in bits 0 to 2 of a batch header's attributes.
     #[must_use]
     pub const fn number(self) -> u8 {
         match self {
@@ -60,7 +60,7 @@ impl Codec {
         }
     }
 
-    /// The name, as in `compression.type`.
+    /// The codec's name, as in Kafka's `compression.type` config.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -107,8 +107,8 @@ impl Codec {
             Self::Lz4 => 255,
             // In zstd, a block that repeats one byte takes 4 bytes and expands to up to 128 KiB.
             Self::Zstd => 1 << 15,
-            // DEFLATE encodes a match of 258 bytes in 2 bits, Snappy a match of 64 bytes in 3
-            // bytes.
+            // At best, gzip's DEFLATE encodes 258 repeated bytes in 2 bits, and Snappy encodes 64
+            // repeated bytes in 3 bytes.
             Self::Gzip => 1032,
             Self::Snappy => 22,
         }
@@ -181,7 +181,8 @@ pub(super) fn decompress(
     }
 }
 
-/// Rejects framing errors that [`decompress`] tolerates in stored batches but other clients do not.
+/// Checks that LZ4 data consists of complete frames. [`decompress`] tolerates invalid framing so
+/// that batches already stored stay readable, but Kafka clients would fail on it.
 #[cfg_attr(not(feature = "lz4"), expect(unused_variables, reason = "only LZ4 is tolerant"))]
 pub(super) fn check_framing(codec: Codec, block: &[u8]) -> Result<(), BatchError> {
     #[cfg(feature = "lz4")]

@@ -16,7 +16,8 @@ pub struct Info {
     pub producer_id: ProducerId,
     /// The producer's epoch, or [`ProducerEpoch::NONE`].
     pub producer_epoch: ProducerEpoch,
-    /// The sequence number of the first record, -1 without a producer.
+    /// The producer's sequence number for the first record, or -1 if the producer is not
+    /// idempotent.
     pub base_sequence: i32,
     /// The number of offsets that the batch covers: the last offset delta plus one.
     ///

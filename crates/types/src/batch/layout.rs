@@ -12,10 +12,11 @@ pub const CRC_FROM: usize = 21;
 /// The size of the batch prefix that a leader rewrites: base offset, length and leader epoch.
 pub const STAMP_BYTES: usize = 16;
 
-/// The version of the format.
+/// The version of Kafka's record batch format that Tidelog uses, stored in the header's magic byte.
 pub const MAGIC: u8 = 2;
 
-/// The bytes that the length field does not count: the base offset and itself.
+/// How many bytes at the start of a batch its length field does not count: the base offset (8) and
+/// the length field itself (4).
 pub(super) const LENGTH_EXCLUDES: usize = 12;
 
 pub(super) const BASE_OFFSET: usize = 0;

@@ -46,8 +46,8 @@ impl HeaderName {
         std::str::from_utf8(&self.0).expect("checked when the name was made")
     }
 
-    /// Replaces invalid UTF-8, as Kafka's clients do. An error would block the consumer at this
-    /// record forever.
+    /// Converts the bytes of a record header's name to text, replacing invalid UTF-8 as Kafka's
+    /// clients do. Returning an error instead would block the consumer at this record forever.
     fn from_wire(bytes: Bytes) -> Self {
         match String::from_utf8_lossy(&bytes) {
             std::borrow::Cow::Borrowed(_) => Self(bytes),
@@ -119,7 +119,7 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// Builds the record from slices of `block`.
+    /// Builds the record without copying, from slices of `block`, the batch's uncompressed records.
     pub(super) fn record(self, block: &Bytes) -> Record {
         let slice = |range: Range<usize>| block.slice(range);
         let mut cursor = Cursor { bytes: &block[..self.headers.end], at: self.headers.start };
@@ -217,7 +217,7 @@ impl Walk {
         let end = cursor.take(length)?.end;
         let mut cursor = Cursor { bytes: &block[..end], at: end - length };
         self.at = end;
-        // The attributes of a record have no meaning yet; Kafka ignores them too.
+        // Skip the record's attributes byte. It is unused, and Kafka ignores it too.
         cursor.take(1)?;
         let timestamp = self.timestamp(cursor.number()?)?;
         let offset = self.offset(cursor.number()?)?;

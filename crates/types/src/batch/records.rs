@@ -29,7 +29,8 @@ pub struct Records {
 }
 
 impl Records {
-    /// `view` must be a view of `batch`.
+    /// Creates an iterator over the records of `batch`, decompressing them if necessary. `view`
+    /// must be a view of the same batch.
     pub(super) fn of(
         view: &BatchView<'_>,
         batch: &Bytes,

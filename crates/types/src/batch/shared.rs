@@ -17,7 +17,8 @@ pub struct SharedBatch {
 }
 
 impl SharedBatch {
-    /// A batch that is to be read at `base_offset`.
+    /// Wraps the stored batch `bytes`, so that readers see it with this base offset and leader
+    /// epoch.
     ///
     /// # Panics
     /// If `bytes` is shorter than a batch header.
@@ -56,19 +57,21 @@ impl SharedBatch {
         self.base_offset().plus(u64::from(last_offset_delta) + 1)
     }
 
-    /// Whether compaction has left any record in the batch.
+    /// Whether the batch has any records. Compaction may have removed all of them.
     #[must_use]
     pub fn has_records(&self) -> bool {
         layout::i32_at(self.head(), layout::RECORD_COUNT) > 0
     }
 
-    /// The batch as two parts, of which the second is not a copy.
+    /// Returns the batch as two buffers for a vectored write: its first 16 bytes, with the assigned
+    /// base offset and leader epoch, and the rest, which is shared instead of copied.
     #[must_use]
     pub fn into_parts(self) -> [Bytes; 2] {
         [Bytes::copy_from_slice(&self.stamp), self.bytes.slice(STAMP_BYTES..)]
     }
 
-    /// The batch in one piece. It is copied unless its bytes are already stamped.
+    /// Returns the batch as one contiguous buffer. This copies it, unless the stored bytes already
+    /// have the assigned base offset and leader epoch.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
         if self.bytes.starts_with(&self.stamp) {

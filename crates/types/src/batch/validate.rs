@@ -7,7 +7,8 @@ use super::record::Walk;
 use super::{Batch, BatchError, BatchView, Codec, codec, layout};
 use crate::Timestamp;
 
-/// The timestamp of a record that has none. As in Kafka, no bound applies to it.
+/// The value that marks a record as having no timestamp. As in Kafka, it is exempt from the topic's
+/// limits on timestamps.
 const NO_TIMESTAMP: Timestamp = Timestamp(-1);
 
 /// The rules that a batch must meet to be appended to a topic.

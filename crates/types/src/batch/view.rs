@@ -149,7 +149,8 @@ impl<'a> BatchView<'a> {
         self.info.producer_epoch
     }
 
-    /// The sequence number of the first record, -1 without a producer.
+    /// The producer's sequence number for the first record, or -1 if the producer is not
+    /// idempotent.
     #[must_use]
     pub const fn base_sequence(&self) -> i32 {
         self.info.base_sequence

@@ -19,15 +19,18 @@ const FLAG_CONTENT_CHECKSUM: u8 = 1 << 2;
 const FLAG_CONTENT_SIZE: u8 = 1 << 3;
 const FLAG_BLOCK_CHECKSUM: u8 = 1 << 4;
 
-/// The top bit of a block's length marks the block as uncompressed.
+/// The mask that extracts the length from an LZ4 block's size field. It omits the top bit, which
+/// marks the block as uncompressed.
 const LENGTH_BITS: u32 = u32::MAX >> 1;
 
-/// Clients write one frame per batch. Each frame can make the decoder clear a buffer of 4 MiB, so a
-/// batch of thousands of tiny frames would keep a thread busy for seconds.
+/// The maximum number of LZ4 frames in a batch. Clients write only one. Each frame can make the
+/// decoder clear a buffer of 4 MiB, so a batch of thousands of tiny frames would keep a thread busy
+/// for seconds.
 const FRAMES_MAX: usize = 64;
 
 pub(super) fn compress(records: &[u8]) -> io::Result<Vec<u8>> {
-    // Kafka's Java client rejects linked blocks. Small blocks keep the buffers of both sides small.
+    // Compress each block independently, because Kafka's Java client rejects blocks that refer to
+    // earlier ones. Small blocks keep the encoder's and the decoder's buffers small.
     let frame = FrameInfo::new().block_mode(BlockMode::Independent).block_size(BlockSize::Max64KB);
     let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
     encoder.write_all(records)?;

@@ -27,7 +27,7 @@ pub(super) fn collect(
 pub(super) struct Output {
     bytes: Vec<u8>,
     bytes_max: usize,
-    /// The output size at which the limit was exceeded, if it was.
+    /// If the decompressed output exceeded its size limit: the size that it had reached.
     rejected: Option<usize>,
 }
 

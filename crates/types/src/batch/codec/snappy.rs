@@ -14,8 +14,8 @@ use super::output::Output;
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 
-/// The two version fields of the xerial header, as snappy-java writes them. They are ignored when
-/// read, because clients disagree on their byte order.
+/// The two version fields in the header of snappy-java's stream format (xerial framing), as that
+/// library writes them. The decoder ignores them, because clients disagree on their byte order.
 const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 
 /// The default block size of snappy-java, before compression.

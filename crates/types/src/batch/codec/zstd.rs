@@ -9,9 +9,10 @@ use super::output::Output;
 /// The library's default level.
 const LEVEL: i32 = 3;
 
-/// Streaming encoders declare a window of 2^27 bytes at level 22, however small the batch is.
-/// Standard decoders reject larger windows. The decoder reserves the window but touches no more of
-/// it than it outputs, so the limit on the output also limits resident memory.
+/// The base-2 logarithm of the largest zstd window (history buffer) that the decoder accepts.
+/// Streaming encoders declare 2^27 bytes at level 22, however small the batch is, and standard
+/// decoders reject more. The decoder reserves the window but touches no more of it than it outputs,
+/// so the limit on the output also limits resident memory.
 const WINDOW_LOG_MAX: u32 = 27;
 
 pub(super) fn compress(records: &[u8]) -> io::Result<Vec<u8>> {
