@@ -31,7 +31,8 @@ pub struct Core {
     pub(crate) env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) handshake: Arc<Handshake>,
-    /// Serves other brokers: only the handshake at first, and all Raft traffic once the node runs.
+    /// The Raft service for other brokers. It serves only the handshake until this broker's Raft
+    /// node has started, and all Raft traffic after that.
     pub(crate) raft: watch::Sender<RaftServer>,
     pub(crate) counters: Counters,
     kafka_counters: KafkaCounters,
@@ -144,7 +145,8 @@ impl Core {
             && self.running().is_none_or(|cluster| cluster.machine().cluster().is_none())
     }
 
-    /// The error that sends a client to another broker while this one is "starting" or "stopping".
+    /// A `BROKER_NOT_AVAILABLE` error, which makes the client try another broker. `state` is the
+    /// reason to show in the message: "starting" or "stopping".
     pub fn unavailable(&self, state: &str) -> Error {
         let message = format!("broker {} is {state}", self.config.broker().0);
         Error::new(ErrorCode::BrokerNotAvailable, message).with_retry_after(limits::RETRY_AFTER)

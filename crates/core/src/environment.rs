@@ -104,7 +104,8 @@ fn boot(random: u64) -> String {
     id.unwrap_or_else(|| format!("{random:016x}"))
 }
 
-/// The operating system's disk, limited to the logs' share of the process's file descriptors.
+/// The operating system's disk, with a limit on how many log files are open at once, so that file
+/// descriptors remain for connections.
 fn system_disk(config: &Config) -> io::Result<Arc<dyn Disk>> {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let disk: Arc<dyn Disk> = match limits::log_files_max(config, files) {
@@ -132,7 +133,9 @@ pub(crate) fn create_dir_all(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
         Err(err) if err.kind() == io::ErrorKind::NotFound => {
             let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).ok_or(err)?;
             create_dir_all(disk, parent)?;
-            // Retry only once: a pseudo file system such as /proc always returns "not found".
+            // Retry only once now that the parent exists. In a pseudo file system such as /proc,
+            // creating a directory always fails with "not found", so retrying further would never
+            // end.
             create_dir(disk, dir)
         }
         made => made,

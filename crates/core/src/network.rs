@@ -93,8 +93,8 @@ pub trait Network: Send + Sync + fmt::Debug + 'static {
         address: &'a HostPort,
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 
-    /// Listens at `address` for a protocol that is off by default. Unless an implementation
-    /// overrides this, it binds a further client listener.
+    /// Listens at `address` for a protocol that is off by default, such as Kafka's. The default
+    /// implementation binds the address in the same way as the client listener's.
     fn bind_optional<'a>(
         &'a self,
         _endpoint: Endpoint,

@@ -9,7 +9,8 @@ use tidelog_proto::v1;
 use super::{groups, offsets, produce, records};
 use crate::{Error, GaugeGuard, Session, limits};
 
-// The futures are boxed so that they are compiled here, and not again in each front end.
+// Defines one `Session` method per call. The methods return boxed futures, so that their code is
+// compiled once in this crate and not again in each protocol front end.
 macro_rules! calls {
     ($($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident
         = $handler:path $(, $class:ident)?;)*) => {
@@ -36,11 +37,12 @@ calls! {
     describe_topics(DescribeTopicsRequest) -> DescribeTopicsResponse = Self::handle_describe_topics;
     /// Lists one page of the topics that the caller may describe.
     list_topics(ListTopicsRequest) -> ListTopicsResponse = Self::handle_list_topics;
-    /// Looks up offsets by time or position.
+    /// Looks up offsets in partitions, for example by timestamp or at either end of the log.
     list_offsets(ListOffsetsRequest) -> ListOffsetsResponse = offsets::list;
     /// Allocates a producer id, or bumps its epoch.
     init_producer(InitProducerRequest) -> InitProducerResponse = produce::init_producer;
-    /// Writes records through any broker.
+    /// Writes individual records, which the broker encodes into batches and forwards to the
+    /// partition leaders.
     produce_records(ProduceRecordsRequest) -> ProduceRecordsResponse = records::produce;
     /// Lists the consumer groups that the caller may describe.
     list_groups(ListGroupsRequest) -> ListGroupsResponse = groups::list, Group;

@@ -19,14 +19,15 @@ use crate::cluster::Cluster;
 use crate::replicas::hosted::Replica;
 use crate::{Error, GaugeGuard, Reservation};
 
-/// The size that a read may reach even if the fetch memory budget is exhausted.
+/// The number of bytes that one read may always take, even if the fetch memory budget is exhausted,
+/// so that every consumer makes progress.
 pub const READ_BYTES_MIN: usize = 64 << 10;
 
 /// Where a [`Reader`] starts.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Start {
-    /// An offset, a time, or one end of the log. It is required.
+    /// The position to start reading at: an offset, a time, or one end of the log. It must be set.
     pub position: Option<Spec>,
     /// The leader epoch of the record before the start offset, to detect log truncation (KIP-320).
     pub previous_epoch: Option<i32>,
@@ -46,15 +47,16 @@ pub struct Reader {
     partition: Partition,
     leadership: watch::Receiver<Leadership>,
     changes: watch::Receiver<Watermarks>,
-    /// The watermarks as of the last read.
+    /// The partition's log start offset and high watermark, as of the last read.
     view: Watermarks,
     next: Offset,
     until: Option<Offset>,
     /// Delays reads from disk, so that they yield to foreground writes.
     pause: ReadPause,
-    /// Whether the reader serves one request, and so keeps its pause with the replica.
+    /// Whether the reader serves only one request. If so, the state of its disk read throttle
+    /// (`pause`) is stored in the replica, so that the next request's reader continues it.
     is_short_lived: bool,
-    /// When the throttle that held back the last read ends.
+    /// If the last read was throttled, the time at which reading is allowed again.
     held_until: Option<Instant>,
     _permit: Option<GaugeGuard>,
 }
@@ -65,7 +67,7 @@ pub struct Reader {
 pub struct Fetched {
     /// Whole batches. The first may start before the offset that was asked for.
     pub batches: Vec<SharedBatch>,
-    /// Their share of the fetch memory budget. Drop it once they are sent.
+    /// The memory that `batches` have reserved from the fetch budget. Drop it once they are sent.
     pub memory: Reservation,
 }
 
@@ -120,7 +122,8 @@ impl Session {
             let next = Offset::from_wire(offset).ok_or_else(negative)?;
             let mut view = partition.watermarks();
             if !(view.progress.log_start..=view.progress.high_watermark).contains(&next) {
-                // Boxing keeps this rare future from enlarging that of every poll.
+                // This path is rare. Box its futures, which would otherwise enlarge the future of
+                // every call.
                 view = Box::pin(fresh_view(self, &cluster, &partition)).await?;
                 Box::pin(resolve(&partition, view, &Spec::Offset(offset))).await?;
             }
@@ -181,7 +184,8 @@ impl Reader {
         }
     }
 
-    /// Makes the reader continue the throttle of earlier requests, and pass it on to later ones.
+    /// Marks the reader as serving only one request. It takes over the state of the disk read
+    /// throttle from earlier requests to this replica, and passes it on to later ones.
     pub(super) fn short_lived(self) -> Self {
         let pause = *self.replica.read_pause.borrow();
         Self { pause, is_short_lived: true, ..self }
@@ -238,7 +242,8 @@ impl Reader {
     }
 
     /// Like [`Reader::read`] without a minimum, but never exceeds `bytes_max` or the fetch memory
-    /// budget. It is for a response that already has a batch, and so makes progress anyway.
+    /// budget, even if that means reading nothing. Use it to add to a response that already has a
+    /// batch, because the consumer then makes progress anyway.
     ///
     /// # Errors
     /// As for [`Reader::read`].
@@ -270,7 +275,8 @@ impl Reader {
         let (mut fetched, next) = self.read_batches(bytes_wanted).await?;
         let bytes = fetched.bytes();
         fetched.memory.resize(bytes);
-        // Waiting cannot enlarge a read that stopped at its size limit or at the end of its range.
+        // Ignore `bytes_min` if the read stopped at its size limit or at the reader's end offset:
+        // waiting for more records would not make it larger.
         let is_full = next < self.view.readable || self.until.is_some_and(|end| next >= end);
         if (bytes < bytes_min && !is_full) || bytes > bytes_max {
             return Ok(None);
@@ -338,7 +344,8 @@ impl Reader {
         Ok((Fetched { batches, memory }, next))
     }
 
-    /// Moves to `next`, and counts what was delivered in the metrics.
+    /// Moves the reader to offset `next`, and adds the delivered batches, records and bytes to the
+    /// fetch metrics.
     pub(super) fn advance(&mut self, next: Offset, batches: usize, records: u64, bytes: usize) {
         let counters = &self.session.core.counters;
         counters.fetch_batches.add(batches as u64);

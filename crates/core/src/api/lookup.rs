@@ -25,7 +25,8 @@ pub enum Lookup {
     Time(Timestamp),
     /// The first record with the largest timestamp (KIP-734).
     MaxTimestamp,
-    /// The end of a leader epoch. A forgotten epoch ends where the oldest known one starts.
+    /// The end offset of a leader epoch. For an epoch older than any that the log still records,
+    /// this is the start offset of the oldest recorded epoch.
     EpochEnd(Term),
 }
 
@@ -104,7 +105,8 @@ async fn find_newest(
     view: Watermarks,
 ) -> Result<Option<(Offset, Timestamp)>, Error> {
     let mut newest = None;
-    // No record is newer than `high`, and those older than `low` are no newer than `newest`.
+    // Binary search over timestamps. Invariant: no record has a timestamp above `high`, and
+    // `newest` is the newest of the records with a timestamp below `low`.
     let (mut low, mut high) = (0, i64::MAX);
     while low <= high {
         let middle = low + (high - low) / 2;

@@ -35,7 +35,8 @@ pub struct PartitionRef<'a> {
 }
 
 impl<'a> PartitionRef<'a> {
-    /// Names a partition. `topic_id`, unless it is empty, guards against a re-created topic.
+    /// Creates a reference to a partition. If `topic_id` is not empty, it must match the topic's
+    /// id, which detects a topic that was deleted and re-created under the same name.
     #[must_use]
     pub const fn new(topic: &'a str, partition: u32, topic_id: &'a str) -> Self {
         Self { topic, partition, topic_id }

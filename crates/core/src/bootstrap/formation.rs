@@ -146,7 +146,8 @@ pub(crate) async fn bootstrap(
     }
 }
 
-/// Persists the identity before the broker acts under it.
+/// Makes this broker a member of a cluster under `identity`. The identity is written to disk first,
+/// so that the broker still has it after a crash.
 async fn join_as(
     config: &Config,
     env: &Environment,

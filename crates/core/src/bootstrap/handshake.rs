@@ -25,7 +25,7 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::environment::Environment;
 
-/// The timeout of one attempt to catch up.
+/// The timeout of one attempt to catch up with the cluster metadata.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a caught-up broker checks that its metadata replica still has a leader.
@@ -36,7 +36,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// but it detects a leader that is isolated together with this broker.
 const LOCAL_CHECKS_MAX: u32 = 30;
 
-/// The delay between attempts to catch up.
+/// The delay between attempts to catch up with the cluster metadata.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The state from which this broker builds its handshake requests and responses.
@@ -53,7 +53,7 @@ pub(crate) struct Handshake {
 #[derive(Debug, Default)]
 struct Phase {
     identity: Option<Identity>,
-    /// Whether responses may include the cluster id.
+    /// Whether this broker's handshake responses may include the cluster id.
     named: bool,
     /// Whether the broker has caught up with the metadata since it started.
     caught_up: bool,
@@ -123,8 +123,9 @@ impl Handshake {
 
     fn introduction(&self) -> PeerIdentity {
         let phase = self.phase.read_locked();
-        // Initial brokers are in the metadata from the start. Only a registered address shows that
-        // a broker has run, and so had state to lose.
+        // List only the brokers that have registered an address. The metadata contains all initial
+        // brokers from the start, so only an address proves that a broker has run. Such a broker
+        // has lost its data if it now starts with an empty directory.
         let registered = |machine: &Machine| {
             let brokers = machine.brokers().filter(|broker| !broker.addresses.is_empty());
             brokers.map(|broker| broker.id).collect()

@@ -111,7 +111,8 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    /// The identity of a node.
+    /// Creates the identity of Raft node `node` in cluster `cluster_id`. `forming` is true if this
+    /// broker chose the cluster id and the cluster has not formed yet.
     #[must_use]
     pub fn new(cluster_id: String, node: NodeId, forming: bool) -> Self {
         let (broker_id, incarnation) = (node.broker.0, node.incarnation.0);
@@ -167,7 +168,8 @@ impl Identity {
     }
 
     fn parse(path: &Path, bytes: &[u8]) -> Result<Self, IdentityError> {
-        /// The field that every format version has.
+        /// The version field of the identity file. It is parsed first, so that a file in a newer
+        /// format is not reported as corrupt.
         #[derive(Deserialize)]
         struct Head {
             format: u32,
@@ -233,8 +235,9 @@ pub(crate) fn joining(disk: &dyn Disk, data: &Path, fresh: u128) -> Result<u128,
     Ok(fresh)
 }
 
-/// Deletes the join token once the broker has an id. If the broker later lost its data, the token
-/// would let it rejoin under the same identity without its votes.
+/// Deletes the join token once the broker has an id. If the token outlived the broker's other data,
+/// the broker could rejoin under the same identity without its Raft votes, and vote twice in a
+/// term.
 ///
 /// # Errors
 /// The disk failed.

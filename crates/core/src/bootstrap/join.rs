@@ -32,10 +32,11 @@ use crate::environment::Environment;
 use crate::peer::connections::Peers;
 use tidelog_proto::v1::CommandRequest;
 
-/// The timeout for a command that is sent through a seed.
+/// The timeout for a metadata command that a joining broker sends to the controller through one of
+/// the brokers in `seeds`.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The delay between attempts to register.
+/// The delay between attempts to register this broker with the cluster.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Makes one attempt to join. Retries must pass the same `token`, by which the cluster recognizes a

@@ -121,7 +121,8 @@ impl Cluster {
         if self.controller().is_none() {
             return Some("the metadata Raft group has no leader".to_owned());
         }
-        // Until the broker has caught up, the leader that it remembers may be long gone.
+        // Knowing a controller is not enough. Until this broker has caught up, it may only remember
+        // one from before its restart.
         if !self.has_caught_up() {
             return Some("the broker has not caught up with the metadata yet".to_owned());
         }
@@ -163,7 +164,7 @@ impl Cluster {
         found.or_else(|| (listener == Endpoint::Internal).then(initial).flatten())
     }
 
-    /// The internal addresses of all nodes.
+    /// The address of each broker's internal listener, by Raft node id.
     pub(crate) fn internal_addresses(&self) -> BTreeMap<NodeId, String> {
         let machine = self.machine();
         let registered = machine.brokers().map(|broker| broker.node());

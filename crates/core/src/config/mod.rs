@@ -146,7 +146,8 @@ pub struct StorageConfig {
     pub tail_cache: ByteSize,
     /// The segment size of the metadata and coordinator logs. Each segment starts with a snapshot.
     pub commands_segment: ByteSize,
-    /// The free disk space below which records are rejected. Zero disables the check.
+    /// The free disk space below which the broker rejects produced records. Zero disables the
+    /// check.
     pub free_min: ByteSize,
     /// The interval between checks for segments to delete.
     pub clean_every: Span,

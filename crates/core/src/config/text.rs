@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 /// The largest config file that is read. It bounds memory when a path names a log or `/dev/zero`.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// How far to look for a line feed that confirms UTF-16.
+/// How many bytes of the input are searched for a line feed, to confirm that the text is UTF-16.
 const SNIFF_BYTES_MAX: usize = 64 << 10;
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
@@ -89,7 +89,8 @@ impl<R: Read> TextReader<R> {
         Ok(Self { input, utf16, decoded: Cursor::default() })
     }
 
-    /// Converts up to one line, so that an error never hides the valid lines before it.
+    /// Converts the next line from UTF-16 to UTF-8. Converting one line at a time lets the caller
+    /// read all valid lines before it gets an encoding error.
     fn decode_line(&mut self, order: ByteOrder) -> io::Result<()> {
         let mut units = Vec::new();
         while !self.input.fill_buf()?.is_empty() {

@@ -60,7 +60,8 @@ pub(crate) async fn follow(cluster: Arc<Cluster>) {
     }
 }
 
-/// Takes one membership step if needed. Returns whether more steps may follow.
+/// Takes one step towards the desired voters and learners of the metadata Raft group, if this
+/// broker is the controller. Returns whether more steps may follow.
 async fn step(cluster: &Cluster, is_changing: bool) -> bool {
     let now = *cluster.metadata.leadership().borrow();
     let machine = cluster.machine();

@@ -100,8 +100,8 @@ async fn check_groups(
         }
         core.sessions.mark_caught_up(id, term);
     }
-    // Catching up may have taken a while. Read the groups before the metadata, so that they never
-    // know a topic that the metadata lacks.
+    // Read the consumer groups again, because catching up may have taken a while. Read them before
+    // the cluster metadata, so that the metadata includes every topic that they refer to.
     let groups = led.coordinator.groups();
     let machine = led.cluster.machine();
     let same = |seen: Resolved| Arc::ptr_eq(&seen.machine, &machine) && seen.changes == changes;
@@ -178,8 +178,8 @@ fn expire_commands(
 
 /// The command that deletes the group's offsets in deleted topics, if it has any.
 fn delete_stale_offsets(machine: &Machine, name: &GroupName, group: &Group) -> Option<Command> {
-    // The metadata is newer than the group (see `check_groups`) and topic ids are never reused, so
-    // an unknown topic was deleted.
+    // `machine` was read after the group's state (see `check_groups`), and topic ids are never
+    // reused. So a topic that the group refers to but `machine` lacks must have been deleted.
     let deleted =
         |id: &TopicId| machine.topic(*id).is_none_or(|topic| topic.state == TopicState::Deleting);
     let gone = group.offsets().map(|(at, _)| *at).filter(|(topic, _)| deleted(topic));

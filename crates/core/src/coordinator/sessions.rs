@@ -67,7 +67,8 @@ impl Sessions {
         true
     }
 
-    /// Uses the coordinator's state for Kafka clients in `term`.
+    /// Runs `access` on the in-memory state that this broker keeps for Kafka clients while it leads
+    /// `coordinator` in `term`.
     pub(crate) fn with_kafka<T>(
         &self,
         coordinator: RaftGroupId,
@@ -79,7 +80,8 @@ impl Sessions {
         access(&mut sessions.entry(coordinator).or_insert_with(|| Session::new(term)).kafka)
     }
 
-    /// Records that the metadata has caught up in `term`.
+    /// Records that this broker has caught up with the cluster metadata since it became the leader
+    /// of `coordinator` in `term`.
     pub(crate) fn mark_caught_up(&self, coordinator: RaftGroupId, term: Term) {
         let mut sessions = self.lock();
         if let Some(session) = sessions.get_mut(&coordinator).filter(|held| held.term == term) {

@@ -27,7 +27,8 @@ impl FaultyDisk {
 }
 
 impl Faults {
-    /// Runs one disk operation between its "before" and "after" failpoints.
+    /// Runs the disk operation `made`, unless an error is injected instead. The failpoints before
+    /// and after it are where a test can kill the process.
     fn step<T>(
         &self,
         target: Target,

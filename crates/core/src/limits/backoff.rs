@@ -1,4 +1,4 @@
-//! Waiting for a limit to admit a request.
+//! Exponential backoff for a request that a memory budget, queue or rate limit has rejected.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep_until};
 const DELAY_MIN: Duration = Duration::from_millis(1);
 const DELAY_MAX: Duration = Duration::from_millis(32);
 
-/// The growing delay between attempts to pass a limit.
+/// The growing delay between retries of a request that a limit has rejected.
 ///
-/// Several budgets, queues and rates can reject a request. Trying again covers all of them, and costs
-/// nothing on the paths that release them.
+/// Several budgets, queues and rate limits can reject a request. Retrying works for all of them,
+/// and the code that frees capacity does not have to wake any waiting request.
 #[derive(Debug, Default)]
 pub struct Backoff {
     delay: Duration,

@@ -233,7 +233,7 @@ pub const METRICS_REPLICAS_MAX: usize = 4_000;
 /// The most consumer groups that get per-group metrics on one broker.
 pub const METRICS_GROUPS_MAX: usize = 1_000;
 
-/// The most metrics pages in memory at once. They count towards the broker's base memory.
+/// The most `/metrics` responses in memory at once. They count towards the broker's base memory.
 pub const METRICS_PAGES_MAX: usize = 2;
 
 /// How long a connection of the HTTP listener may last.

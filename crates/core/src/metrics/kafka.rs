@@ -1,4 +1,5 @@
-//! The metrics of the Kafka listener. Its records count in the produce and fetch metrics.
+//! The metrics of the Kafka listener. Records that Kafka clients write or read are counted in the
+//! broker's general produce and fetch metrics.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -21,7 +21,7 @@ mod reference;
 use crate::core::Core;
 use page::Page;
 
-/// The content type of a page: version 0.0.4 of the text format.
+/// The content type of a `/metrics` response: version 0.0.4 of Prometheus' text format.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Renders the current values of all metrics.

@@ -46,7 +46,7 @@ impl Process {
             cpu_seconds: stat.cpu_ticks as f64 / ticks,
             resident_bytes: stat.resident_pages * page,
             virtual_bytes: stat.virtual_bytes,
-            // Don't count the descriptor that lists the directory.
+            // Subtract the file descriptor that was opened to list `/proc/self/fd` itself.
             open_fds: fs::read_dir("/proc/self/fd")?.count().saturating_sub(1),
             fds_max: rustix::process::getrlimit(rustix::process::Resource::Nofile).current,
             threads: stat.threads,

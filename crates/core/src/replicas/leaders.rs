@@ -24,7 +24,8 @@ use crate::replicas::hosted::Replica;
 const BATCH_DELAY_MIN: Duration = Duration::from_millis(5);
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(320);
 
-/// A batch of reports is sent early after this long without a leadership change.
+/// If no leadership changes for this long, the broker reports the new leaderships that it has
+/// collected without waiting for the rest of the batching delay.
 const QUIET_PERIOD: Duration = Duration::from_millis(40);
 
 /// How soon after reporting its leaderships the broker checks that the metadata lists them.
@@ -260,8 +261,8 @@ fn is_caught_up(status: &RaftStatus, node: NodeId) -> bool {
     matched.is_some_and(|matched| last.saturating_sub(matched.0) <= LAG_ENTRIES_MAX)
 }
 
-/// The preferred leader of a partition that this broker leads, unless it is this broker. That is
-/// the first replica whose broker is not draining.
+/// The preferred leader of a partition that this broker leads, which is the first assigned replica
+/// whose broker is not being drained. Returns `None` if that is this broker.
 fn preferred_leader(cluster: &Cluster, replica: &Replica) -> Option<NodeId> {
     replica.leadership().filter(|now| now.role == Role::Leader)?;
     let machine = cluster.machine();

@@ -29,8 +29,8 @@ use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::config::{Config, LimitsConfig};
 use crate::replicas::hosted::{BatchRules, Replica, ReplicaState};
 
-/// How many replicas are opened concurrently. New replicas share syncs, so a lower value costs more
-/// syncs. A higher one delays disk reads.
+/// How many replicas are opened concurrently. Replicas that are created together share disk syncs,
+/// so a lower value needs more syncs in total. A higher value delays disk reads.
 const CONCURRENT_OPENS_MAX: usize = 64;
 
 /// How many replicas are deleted concurrently.
@@ -42,13 +42,14 @@ const CONCURRENT_DELETES_MAX: usize = 16;
 /// and campaign.
 const FIRST_LEADER_DELAY: usize = 192;
 
-/// The delay before a failed reconciliation is retried.
+/// The delay before the broker tries again to open or delete replicas after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The timeout for reporting deleted replicas.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reconciles after every metadata change until the broker stops.
+/// Opens, reconfigures and deletes this broker's replicas to match the metadata, after every
+/// metadata change until the broker stops.
 pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
     let mut changes = cluster.machine_changes();
     let mut is_fresh = false;
@@ -83,7 +84,8 @@ struct Wanted {
     bootstrap: Bootstrap,
 }
 
-/// Runs one reconciliation. Returns `false` if it is incomplete and must be retried.
+/// Makes one attempt to match this broker's replicas to the metadata. Returns `false` if work
+/// remains and it must be retried.
 async fn reconcile(
     cluster: &Arc<Cluster>,
     config: &Config,

@@ -39,7 +39,8 @@ pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
             // The replica is already quarantined.
             Ok(false) => continue,
             Err(err) => {
-                // The replica is closed anyway, and reopening it reports the corruption.
+                // Continue despite the error: the replica is closed, and reopening it detects the
+                // corruption again.
                 warn!(%group, err = with_sources(&err), "failed to mark a replica as corrupt");
             }
         }

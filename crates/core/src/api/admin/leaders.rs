@@ -1,4 +1,5 @@
-//! The calls that only a Raft leader can serve, which this broker forwards to it.
+//! Admin calls that only a Raft leader can serve: transferring a partition's leadership, and
+//! describing the metadata Raft group. This broker forwards them to that leader.
 
 use std::time::Duration;
 
@@ -57,7 +58,8 @@ impl Admin {
             let item =
                 TransferLeaderItem { topic: topic.to_owned(), partition, to_broker_id: Some(to.0) };
             let term = self.retry(|| self.transfer_once(&cluster, group, item.clone())).await?;
-            // Wait for the new leader's report, so that the client's next metadata request sees it.
+            // Wait until the new leader has reported itself to the controller, so that the response
+            // to the client's next metadata request names it.
             let is_reported = |machine: &Machine| {
                 let leader = machine.partition(group).and_then(|partition| partition.leader);
                 leader.is_none_or(|leader| leader.term.to_leader_epoch() >= term)
@@ -69,7 +71,8 @@ impl Admin {
         })
     }
 
-    /// Returns the new leader's epoch.
+    /// Makes one attempt to transfer a partition's leadership, by asking its current leader.
+    /// Returns the new leader epoch.
     async fn transfer_once(
         &self,
         cluster: &Cluster,
@@ -113,7 +116,8 @@ impl Admin {
         })
     }
 
-    /// Repeats an attempt while the Raft group is between leaders.
+    /// Runs `attempt`, and repeats it while it fails because the Raft group is changing leaders.
+    /// Gives up after `RETRY_FOR` or at the request's deadline.
     async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

@@ -31,12 +31,13 @@ use super::Class;
 use crate::cluster::{Cluster, rejected, unknown_topic};
 use crate::{Error, GaugeGuard, Session, limits};
 
-/// The shortest timeout. A change needs a round trip to the controller and a sync.
+/// The shortest timeout of an admin request. Even the fastest metadata change needs a round trip to
+/// the controller and a disk sync.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
-/// The admin calls of one request.
+/// Performs the operations of one admin request, which all share the request's deadline.
 #[derive(Debug)]
 pub struct Admin {
     session: Session,
@@ -77,8 +78,8 @@ impl Admin {
         }
     }
 
-    /// Counts a change as running, and catches up with the controller so that the change is checked
-    /// against the latest metadata.
+    /// Prepares for a metadata change. Counts it against the limit of concurrent admin calls, and
+    /// catches up with the controller so that the change is checked against the latest metadata.
     async fn begin(&self) -> Result<(Arc<Cluster>, GaugeGuard), Error> {
         self.remaining_ms()?;
         let permit = self.session.admit(Class::Admin)?;
@@ -87,8 +88,9 @@ impl Admin {
         Ok((cluster, permit))
     }
 
-    /// Applies a command to a copy of the metadata. Every command is tried like this before it is
-    /// proposed: a request can be far larger than any valid command, and the log would keep it.
+    /// Applies a command to a copy of the metadata, to validate it before it is proposed. A
+    /// client's request can be far larger than any valid command, and the metadata log would store
+    /// a proposed command even if it is then rejected.
     fn preview(&self, cluster: &Cluster, command: &Command) -> Result<(Outcome, Machine), Error> {
         let machine = cluster.machine();
         machine.admit(command).map_err(rejected)?;

@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, unexpected};
 /// Config names with their new values. `None` removes an override.
 pub type ConfigChanges = Vec<(String, Option<String>)>;
 
-/// Where the partitions of a new topic go.
+/// How the partitions of a new topic are assigned to brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Placement {

@@ -14,14 +14,16 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::{Error, Session};
 
-/// One state of the metadata. Every method authorizes the caller first.
+/// A snapshot of the cluster metadata, for read-only admin calls. Every method authorizes the
+/// caller first.
 #[derive(Debug)]
 pub struct AdminView {
     session: Session,
     cluster: Arc<Cluster>,
     machine: Arc<Machine>,
     live: BTreeSet<BrokerId>,
-    /// Why the metadata may be stale.
+    /// The error from catching up with the controller, if that failed. The snapshot may then be
+    /// stale.
     refresh_error: Option<Error>,
 }
 
@@ -31,15 +33,16 @@ pub struct AdminView {
 pub struct PartitionInfo {
     /// The assigned brokers. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// The brokers that vote, as last reported by the leader.
+    /// The brokers whose replicas are voters in the partition's Raft group, as its leader last
+    /// reported them.
     pub voters: Vec<BrokerId>,
-    /// The assigned brokers that don't vote yet.
+    /// The brokers that are assigned a replica, but are not Raft voters yet.
     pub adding: Vec<BrokerId>,
     /// The brokers that are no longer assigned, but that the Raft group may still need.
     pub removing: Vec<BrokerId>,
     /// The leader, if it is alive.
     pub leader: Option<BrokerId>,
-    /// The preferred leader, if it is alive and votes.
+    /// The preferred leader, if its broker is alive and its replica is a Raft voter.
     pub electable_preferred_leader: Option<BrokerId>,
 }
 
@@ -61,7 +64,8 @@ pub struct BrokerInfo {
     pub connections_max: u32,
     /// Whether a Kafka client creates a topic by asking for its metadata.
     pub auto_create_topics: bool,
-    /// The partition count of a topic that a Kafka client creates without one.
+    /// The partition count of a new topic, if the Kafka client that creates it does not specify
+    /// one.
     pub default_partitions: u32,
     /// The replication factor of a topic that is created without one.
     pub default_replication_factor: u32,
@@ -177,7 +181,8 @@ impl AdminView {
         }
     }
 
-    /// Stale metadata cannot show that something doesn't exist.
+    /// Returns the `not_found` error, or the refresh error if this snapshot may be stale. A topic
+    /// or partition that is missing from stale metadata may still exist.
     fn unless_stale(&self, not_found: Error) -> Error {
         self.refresh_error.clone().unwrap_or(not_found)
     }

@@ -101,7 +101,7 @@ async fn shrink_coordinators(
         return Ok(());
     }
     // There are fewer remaining brokers than replicas, so every remaining broker gets a replica.
-    // Keeping the order keeps the preferred leader.
+    // The existing replicas keep their order, because the first one is the preferred leader.
     let without = |(group, partition): (RaftGroupId, &Partition)| {
         let mut replicas = partition.replicas.clone();
         replicas.retain(|id| others.contains(id));

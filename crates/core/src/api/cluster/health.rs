@@ -160,7 +160,8 @@ fn summarize_links(links: &[OneWayLink]) -> String {
 
 fn has_leader(cluster: &Cluster, live: &BTreeSet<BrokerId>, group: RaftGroupId) -> bool {
     let here = cluster.hosted.find(group).and_then(|replica| replica.leadership());
-    // A local leader knows whether it still has a quorum.
+    // If the local replica is the leader, rely on its own status: it knows whether it still has a
+    // quorum.
     if let Some(now) = here.filter(|now| now.role == Role::Leader) {
         return now.ready;
     }

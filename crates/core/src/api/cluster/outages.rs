@@ -22,7 +22,8 @@ use crate::controller::drainer::eligible_brokers;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Session {
-    /// Adds the rebuild status of each dead broker in `health`.
+    /// Adds to `health`, for each dead broker, the status of rebuilding its replicas on other
+    /// brokers.
     pub(super) async fn with_outages(
         &self,
         cluster: &Cluster,

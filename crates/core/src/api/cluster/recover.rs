@@ -330,7 +330,7 @@ fn obstacle(
     })
 }
 
-/// The partitions that have lost all their replicas.
+/// The partitions that cannot be recovered, because all their replicas were on `lost` brokers.
 fn gone(machine: &Machine, lost: &BTreeSet<NodeId>) -> Vec<TopicPartition> {
     let is_lost = |id: &BrokerId| lost.iter().any(|node| node.broker == *id);
     let gone = machine.live_partitions();

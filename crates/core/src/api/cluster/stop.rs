@@ -28,7 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long another broker may take to check the Raft groups that it leads.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The results for the Raft groups that have a voter on the broker to be stopped.
+/// The results of a `CanStop` check, for the Raft groups that have a voter on the broker to be
+/// stopped.
 #[derive(Debug, Default)]
 struct StopCheck {
     /// The Raft groups whose leader has responded.

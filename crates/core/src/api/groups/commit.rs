@@ -230,8 +230,8 @@ impl<'a> Target<'a> {
             );
             return Err(Error::new(ErrorCode::InvalidCommitOffsetSize, message));
         }
-        // A local replica gives a lower bound of the high watermark, which usually avoids asking
-        // the leader.
+        // Check the offset against the local replica's high watermark first, if there is one. The
+        // leader's is at least as high, so the leader is asked only about offsets beyond it.
         let here = led.cluster.hosted.find(at);
         let known =
             here.and_then(|replica| Some(replica.partition()?.progress().borrow().high_watermark));

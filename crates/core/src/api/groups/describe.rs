@@ -151,8 +151,8 @@ impl Call for DescribeGroupRequest {
         let confirmed = led.coordinator.linearize().await;
         confirmed.map_err(|err| command_error(led, group, err))?;
         let known = led.coordinator.group(group.as_str()).ok_or_else(|| group_not_found(group))?;
-        // The call may have been forwarded, so name the client listener instead of the one that
-        // received it.
+        // Give the coordinator's address on the client listener. A forwarded call arrives on the
+        // internal listener, whose address is of no use to the client.
         let coordinator = led.cluster.leader_hint(led.coordinator.id());
         let coordinator = coordinator.map(|hint| led.cluster.locate(hint, Endpoint::Client));
         Ok(DescribeGroupResponse {
@@ -175,7 +175,8 @@ async fn offsets(
 ) -> Result<Vec<GroupOffset>, Error> {
     let mut offsets = all_offsets(led, group).await?;
     if group.classic().is_some() {
-        // Classic members apply their own reset policy to new partitions.
+        // Don't list new partitions for a group that uses Kafka's classic protocol: its members
+        // decide where to start in them, by their own `auto.offset.reset`.
         return Ok(offsets);
     }
     let candidates = new_partitions::added_to_committed_topics(&led.cluster.machine(), group);

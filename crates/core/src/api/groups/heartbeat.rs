@@ -230,10 +230,12 @@ pub(super) async fn prepare_join(
     subscription: &Subscription,
 ) -> Result<Topics, Error> {
     let before = led.coordinator.group(group.as_str());
-    // The join would be rejected as well, but the start offsets must not be stored first.
+    // A group with classic protocol members would reject this join. Fail now, before any start
+    // offsets are stored for it.
     before.as_deref().map_or(Ok(()), Group::check_no_classic_members).map_err(rejected)?;
     let is_subscribed = before.is_some_and(|before| covers(&before, subscription));
-    // A new leader's metadata may be older than the topics that its groups already know.
+    // If this broker has just become the coordinator's leader, its cluster metadata may lack topics
+    // that the groups already use. So catch up with the controller once per term.
     let (id, term) = (led.coordinator.id(), led.leadership.term);
     if !session.core.sessions.has_caught_up(id, term) {
         led.cluster.refresh().await?;
@@ -345,7 +347,7 @@ async fn acknowledge<'a>(
     held: impl Iterator<Item = (&'a str, u32)>,
 ) -> Result<(), Error> {
     let Some(known) = led.coordinator.group(group.as_str()) else { return Ok(()) };
-    // The caller reports an unknown member when it builds the response.
+    // Ignore an unknown member here. The caller returns that error when it builds the response.
     let Some(found) = known.member(member.as_str()) else { return Ok(()) };
     let held: BTreeSet<(&str, u32)> = held.collect();
     let holds = |(topic, partition): &(TopicId, PartitionId)| {

@@ -42,7 +42,8 @@ async fn propose(
 fn command_error(led: &LocalCoordinator, group: &GroupName, err: CommandError) -> Error {
     match err {
         CommandError::Refused(rejection) => Error::new(rejection.code, rejection.message),
-        // In both remaining cases, the command can safely be retried on the next leader.
+        // This broker lost the leadership, or the command's outcome is unknown. In both cases, the
+        // client can safely retry on the coordinator's next leader.
         CommandError::NotLeader { .. } => not_coordinator(&led.cluster, group),
         _ => not_coordinator(&led.cluster, group).with_maybe_written(true),
     }

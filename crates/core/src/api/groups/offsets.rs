@@ -156,8 +156,8 @@ impl Call for DeleteOffsetsRequest {
         };
         let checked: Vec<_> =
             find_partitions(led, &self.partitions).await?.into_iter().map(check).collect();
-        // Use one command: deleting the last offset also deletes an empty group, so later commands
-        // would fail.
+        // Delete all the offsets in one command. Deleting the last offset of a group without
+        // members also deletes the group, so a further command would fail.
         let done = if deleted.is_empty() {
             Ok(())
         } else {

@@ -145,8 +145,8 @@ async fn attempt<C: Call>(
     let elsewhere = || not_coordinator(cluster, group);
     let lost = || elsewhere().with_maybe_written(true);
     if let Some(led) = cluster.led_coordinator(coordinator) {
-        // A leader that is cut off from its quorum notices late, and its proposals block until
-        // then.
+        // Use a timeout even for a local call. If this leader is cut off from its quorum, its
+        // proposals block until it notices, which takes a while.
         let here = timeout_at(deadline + call.wait(), call.handle(session, &led, group)).await;
         return here.unwrap_or_else(|_| Err(lost()));
     }

@@ -14,10 +14,12 @@ use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, unknown_topic};
 use crate::config::HostPort;
 use crate::{Error, Session};
 
-/// How long a lookup waits for current metadata if it can also do without.
+/// How long a metadata request waits to catch up with the controller, in cases where it can fall
+/// back on this broker's possibly stale metadata.
 const OPTIONAL_REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The brokers that serve the caller's protocol.
+/// The brokers that the caller can connect to: those that have the kind of listener (such as the
+/// Kafka listener) that received its request.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Brokers {
@@ -101,7 +103,8 @@ impl Session {
         Ok(Brokers { cluster_id: cluster.id.clone(), local: cluster.me.broker, all })
     }
 
-    /// The name of a live topic. The caller is authorized when it uses the name.
+    /// The name of the topic with this id, unless it is deleted or internal. This does not
+    /// authorize the caller: the call that then uses the name does.
     #[must_use]
     pub fn topic_name(&self, id: TopicId) -> Option<TopicName> {
         let machine = self.core.running()?.machine();
@@ -113,7 +116,8 @@ impl Session {
     pub fn all_topic_layouts(&self) -> BoxFuture<'_, Result<Vec<TopicLayout>, Error>> {
         async move {
             let cluster = self.core.cluster()?;
-            // A client that has just created or deleted a topic expects to see that.
+            // Try to catch up with the controller, so that the list reflects a topic that the
+            // client has just created or deleted through another broker.
             let _ = cluster.catch_up_in_memory(Instant::now() + OPTIONAL_REFRESH_TIMEOUT).await;
             let (machine, live) = (cluster.machine(), cluster.live_brokers());
             let visible = machine.live_topics().filter(|topic| {

@@ -79,7 +79,8 @@ impl Reserved {
         batch::validate(self.batch.clone(), &self.rules).map_err(invalid_batch)
     }
 
-    /// Validates any batch before its deadline.
+    /// Validates the batch, whether it is compressed or not. Fails if a compressed batch is not
+    /// validated by the produce request's deadline.
     pub(super) async fn validate(&self, session: &Session) -> Result<Batch, Error> {
         if !self.is_compressed() {
             return self.validate_uncompressed();
@@ -104,7 +105,8 @@ impl Reserved {
                 validated => validated,
             };
         validated.map_err(|err| match err {
-            // The size of the compressed batch was checked before.
+            // The compressed size was checked earlier, so it is the decompressed size that is too
+            // large.
             BatchError::TooLarge { bytes_max, .. } => Error::new(
                 ErrorCode::MessageTooLarge,
                 format!(

@@ -63,7 +63,8 @@ impl Session {
 }
 
 impl Appender {
-    /// Ready when few enough batches wait for validation to accept another one.
+    /// Returns `Ready` when the connection may submit another batch, which is when the number of
+    /// its batches that wait for validation is below the limit.
     pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.validations.poll_ready(cx)
     }
@@ -306,7 +307,8 @@ impl QueuedBatch {
             sleep_until(ack_at.min(queued_at + deadline.duration_since(queued_at) / 2)).await;
         }
         failpoint!("answer", "produce", Before);
-        // The original of a duplicate was stamped earlier, just before it was appended.
+        // For a duplicate batch, report the time at which the original was appended. That is close
+        // to the `LogAppendTime` timestamp that the original's records got.
         let stamped = if appended.duplicate { appended.append_time } else { info.max_timestamp };
         let log_append_time = (timestamp_type == TimestampType::LogAppend).then_some(stamped);
         let appended = Appended {

@@ -71,7 +71,7 @@ impl Validations {
             let queued =
                 validated.and_then(|batch| QueuedBatch::enqueue(&session, reserved, batch));
             drop(done);
-            // The stream may have ended.
+            // Ignore a failed send: the produce stream that waited for this result has ended.
             let _ = result.send(queued);
         }));
         Ok(Admitted::Later(later))
@@ -79,7 +79,7 @@ impl Validations {
 }
 
 impl Admitted {
-    /// The batch, once it is queued at its partition.
+    /// Waits until the batch is validated and queued at its partition, and returns it.
     pub(super) async fn queued(self) -> Result<QueuedBatch, Error> {
         match self {
             Self::Now(queued) => Ok(queued),

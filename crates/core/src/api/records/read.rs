@@ -23,11 +23,12 @@ use crate::{GaugeGuard, Reservation, limits};
 /// How long a fetch keeps trying to reach a leader.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A response, with the memory and the call permit that it holds. An empty response may have no
-/// permit.
+/// A `FetchRecords` response, with its memory reservation and the permit that counts it against the
+/// limit of concurrent calls. An empty response may have no permit.
 pub(crate) type Fetched = (FetchRecordsResponse, (Reservation, Option<GaugeGuard>));
 
-/// Fetches records. `topic_id`, unless it is empty, guards against a re-created topic.
+/// Handles `FetchRecords`. If `topic_id` is not empty, it must match the topic's id, which detects
+/// a topic that was deleted and re-created under the same name.
 pub(crate) async fn fetch(
     session: &Session,
     request: &FetchRecordsRequest,

@@ -192,7 +192,8 @@ impl Session {
     }
 }
 
-/// Deletes a topic that was just looked up, on behalf of a caller who is authorized to.
+/// Asks the controller to delete a topic. The caller must already have looked the topic up and
+/// authorized the client.
 pub(super) async fn propose_deletion(
     cluster: &Cluster,
     name: &str,

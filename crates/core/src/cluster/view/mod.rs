@@ -81,7 +81,8 @@ impl View {
     /// Waits until this copy of the metadata includes the metadata log entry at `index`.
     pub(crate) async fn reach(&self, index: LogIndex) {
         let shows = |applied: &Option<LogPosition>| applied.is_some_and(|at| at.index >= index);
-        // The writer stops only when the broker does, and then no response is needed.
+        // Ignore the error. It means that the task that updates this copy has stopped, which
+        // happens only when the broker shuts down.
         let _ = self.applied.clone().wait_for(shows).await;
     }
 
@@ -164,7 +165,8 @@ fn open_or_rebuild(maps: &dyn OpenMap, dir: &std::path::Path) -> io::Result<Arc<
     }
 }
 
-/// The last log entry in the map, or `None` if the map is empty or has another format.
+/// The position of the last metadata log entry that the map reflects, or `None` if the map is empty
+/// or was written in another format version.
 fn last_entry(map: &dyn Map) -> io::Result<Option<LogPosition>> {
     let Some(meta) = map.find(META)? else { return Ok(None) };
     let Ok(meta) = <[u8; 20]>::try_from(&meta[..]) else { return Ok(None) };

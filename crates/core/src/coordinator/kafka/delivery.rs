@@ -13,30 +13,35 @@ use tokio::time::Instant;
 
 type Partitions = BTreeSet<(TopicId, PartitionId)>;
 
-/// How long the leader waits for a report that may never come before it asks for one.
+/// How long the coordinator's leader waits for a consumer to report the partitions that it owns,
+/// before it asks for such a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the leader and one consumer have told each other.
+/// The assignments that the coordinator's leader has sent to one consumer, and the partitions that
+/// the consumer has reported as owned.
 #[derive(Debug)]
 pub(crate) struct Delivery {
-    /// The assignment in the last response.
+    /// The assignment in the last heartbeat response to the consumer.
     sent: Partitions,
-    /// The partitions in the last report.
+    /// The partitions that the consumer last reported as owned.
     reported: Partitions,
-    /// `reported`, the assignment that was sent before that report, and all that were sent since.
+    /// The partitions that the consumer may be processing: those in `reported`, those in the last
+    /// assignment before that report, and those in every assignment since.
     may_own: Partitions,
     /// When `sent` last changed, or the leader last asked for a report.
     since: Instant,
 }
 
 impl Delivery {
-    /// Starts with a consumer that may own `holdings`.
+    /// Creates the state for a consumer that may already be processing the partitions in
+    /// `holdings`.
     pub(crate) fn new(holdings: Partitions) -> Self {
         let (sent, reported) = Default::default();
         Self { sent, reported, may_own: holdings, since: Instant::now() }
     }
 
-    /// The partitions that the consumer may be processing. Any other can go to its next owner.
+    /// The partitions that the consumer may be processing. A revoked partition that is not among
+    /// them can be given to its next owner.
     pub(crate) const fn may_own(&self) -> &Partitions {
         &self.may_own
     }
@@ -47,7 +52,7 @@ impl Delivery {
         self.reported = owned;
     }
 
-    /// Records the assignment of a response.
+    /// Records the assignment that is sent to the consumer in a heartbeat response.
     pub(crate) fn record_sent(&mut self, assignment: &Partitions) {
         if self.sent != *assignment {
             self.may_own.extend(assignment);
@@ -56,8 +61,9 @@ impl Delivery {
         }
     }
 
-    /// Whether to ask the consumer for a report. If the response that granted a revoked partition
-    /// was lost, the consumer has nothing to release and would never send one by itself.
+    /// Whether to ask the consumer which partitions it owns. If it never received the response that
+    /// assigned a partition in `revoking`, it has nothing to release and would never report by
+    /// itself.
     pub(crate) fn needs_report(&mut self, revoking: &Partitions) -> bool {
         let is_unconfirmed = |partition| {
             self.may_own.contains(partition)

@@ -30,7 +30,8 @@ impl KafkaMemory {
         self.timers.clear();
     }
 
-    /// Drops expired member ids, and the state of members that are not `here` any more.
+    /// Drops the pending member ids that have expired, and the state of each member for which
+    /// `here` returns false because it has left its group.
     pub(super) fn retain(&mut self, here: impl Fn(&GroupName, &MemberId) -> bool) {
         self.pending.expire();
         self.deliveries.retain(|(group, member), _| here(group, member));

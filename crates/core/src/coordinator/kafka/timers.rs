@@ -27,7 +27,8 @@ pub(super) struct Timer {
 }
 
 impl Timer {
-    /// Continues `previous` if the group is still in the same stage, or starts anew.
+    /// Returns the `previous` timer, updated with the member count, if the group is still in the
+    /// same generation and phase (`stage`). Otherwise starts a new timer.
     fn observe(previous: Option<Self>, stage: (u32, Phase), members: usize) -> Self {
         let now = Instant::now();
         match previous.filter(|timer| timer.stage == stage) {
@@ -65,7 +66,8 @@ pub(in crate::coordinator) fn due_commands(
     commands
 }
 
-/// The group's generation and phase, if a timeout applies to that phase.
+/// The group's generation and phase, if a timeout applies to the group: during a classic rebalance,
+/// or while it has neither members nor offsets.
 fn timed_stage(group: &Group) -> Option<(u32, Phase)> {
     let stage = group.classic().map(|classic| (classic.generation(), classic.phase()));
     match stage {
@@ -96,7 +98,8 @@ fn end_stage(
         return Some(KafkaCommand::ClassicLeave { members: [leader.clone()].into() });
     }
     if classic.members().all(|(_, it)| !it.has_joined && it.settings.instance.is_some()) {
-        // Only absent static members remain. Give them another round.
+        // All remaining members are static, and none has rejoined. Restart the rebalance timeout to
+        // give them more time.
         timer.since = Instant::now();
         return None;
     }

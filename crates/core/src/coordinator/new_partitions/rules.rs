@@ -57,7 +57,8 @@ pub(in crate::coordinator) fn added_while_subscribed(
     still_needed(group, starts)
 }
 
-/// The partitions above the highest committed one, in each topic that has no subscriber.
+/// The partitions that may have been added while the group was not consuming: in each topic that
+/// has committed offsets but no subscriber, those numbered above the highest committed partition.
 pub(crate) fn added_to_committed_topics(machine: &Machine, group: &Group) -> Vec<Candidate> {
     let mut candidates = Vec::new();
     for (id, (highest, oldest_commit)) in commits_by_topic(group) {
@@ -125,7 +126,8 @@ pub(super) fn command(name: &GroupName, group: &Group, offsets: Vec<OffsetChange
 /// The multiplier of the 128-bit FNV hash.
 const FNV_PRIME: u128 = (1 << 88) + 0x13b;
 
-/// How many partitions of the topic the group's state lists for its members.
+/// The topic's partition count as recorded in the group's state, or 0 if no member subscribes to
+/// the topic.
 fn listed_partitions(group: &Group, topic: TopicId, name: &TopicName) -> u32 {
     let listed = group.topics().known.get(name).filter(|(id, _)| *id == topic);
     listed.map_or(0, |(_, count)| *count)

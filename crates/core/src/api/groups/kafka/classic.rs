@@ -13,7 +13,7 @@ use crate::auth::Operation;
 use crate::cluster::rejected;
 use crate::{Error, Session};
 
-/// A member, as a request names it.
+/// The ids by which a Kafka request identifies a member of a consumer group.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberRef<'a> {
     /// The member id. Empty if the request has none.
@@ -29,11 +29,12 @@ pub struct ClassicSync<'a> {
     pub member: MemberRef<'a>,
     /// The generation that the member has joined.
     pub generation: i32,
-    /// The kind of group that the member expects.
+    /// The protocol type that the member expects the group to have, such as `consumer`.
     pub protocol_type: Option<&'a str>,
-    /// The protocol that the member expects.
+    /// The protocol that the member expects the group to use. For consumers, this names the
+    /// assignor.
     pub protocol: Option<&'a str>,
-    /// From the group's leader, the assignment of each member id.
+    /// The assignment of each member, by member id. Only the group's leader sends these.
     pub assignments: Vec<(String, Bytes)>,
 }
 
@@ -42,7 +43,7 @@ pub struct ClassicSync<'a> {
 pub struct ClassicAssignment {
     /// The kind of group.
     pub protocol_type: String,
-    /// The protocol of the generation.
+    /// The protocol that the group uses in this generation. For consumers, this names the assignor.
     pub protocol: String,
     /// The bytes that the group's leader sent for this member.
     pub assignment: Bytes,
@@ -192,7 +193,8 @@ async fn leave(
     Ok(found.into_iter().map(|found| found.map(drop)).collect())
 }
 
-/// The member to remove, or `None` if its id was only pending.
+/// Finds the id of a member that a LeaveGroup request names. Returns `None` if the id was issued
+/// with `MEMBER_ID_REQUIRED` but never joined, so that there is no member to remove.
 fn find_leaving(
     group: &LocalGroup<'_>,
     known: Option<&Group>,

@@ -27,14 +27,17 @@ use crate::auth::{Operation, Resource};
 use crate::coordinator::{Delivery, check_pattern, new_partitions};
 use crate::{Error, Session, invalid, limits};
 
-/// The epoch with which a consumer joins, or rejoins after it gave up all its partitions.
+/// The member epoch that a consumer sends to join, or to rejoin after it gave up all its
+/// partitions.
 const JOIN: i32 = 0;
-/// The epoch with which a consumer leaves.
+/// The member epoch that a consumer sends to leave the group.
 const LEAVE: i32 = -1;
-/// The epoch with which a static consumer stops and keeps its partitions for its successor.
+/// The member epoch that a static consumer sends to leave temporarily. Its partitions stay reserved
+/// for the next consumer with the same instance id.
 const SUSPEND: i32 = -2;
 
-/// How often a consumer sends heartbeats. A moving partition waits for up to two of them.
+/// How often a consumer sends heartbeats. Moving a partition between consumers takes up to two
+/// intervals: one to revoke it from the old owner, and one to assign it to the new owner.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 type Partitions = BTreeSet<(TopicId, PartitionId)>;
@@ -46,7 +49,8 @@ pub struct ConsumerHeartbeat<'a> {
     pub member: MemberRef<'a>,
     /// The client.
     pub client: Client<'a>,
-    /// The epoch of the last response. 0 joins, -1 leaves, and -2 leaves temporarily.
+    /// The member epoch from the last response. The special value 0 joins the group, -1 leaves it,
+    /// and -2 leaves it temporarily.
     pub epoch: i32,
     /// The member expires if it takes longer than this to release a revoked partition.
     pub rebalance_timeout: Option<Duration>,
@@ -93,14 +97,16 @@ impl Session {
     }
 }
 
-/// The epoch that Kafka's protocol shows for a group epoch or member epoch.
+/// Converts a group epoch or member epoch to the value that Kafka clients see.
 pub(super) fn wire_epoch(epoch: u32) -> i32 {
     i32::try_from(epoch).unwrap_or(i32::MAX).saturating_add(1)
 }
 
 /// Removes a member whose partitions the coordinator assigns.
 pub(super) async fn remove(group: &LocalGroup<'_>, member: &MemberId) -> Result<(), Error> {
-    // The group forgets a topic's partition count when its last subscriber leaves.
+    // First store start offsets for partitions that were added to the group's topics. Once a
+    // topic's last subscriber has left, the group forgets its partition count and cannot tell from
+    // it which partitions are new.
     let machine = group.led.cluster.machine();
     group.with_quorum(new_partitions::start_added(&group.led, &group.name, &machine)).await?;
     let leave = Command::Leave { group: group.name.clone(), member: member.clone() };
@@ -174,7 +180,8 @@ async fn stay(
 /// A consumer's settings and the assignor that it asks for.
 type Settings = (Join, Option<Assignor>);
 
-/// The stored settings of a running consumer, if `epoch` can be its epoch.
+/// Returns the stored settings of a consumer. Fails if the consumer is unknown or has left
+/// temporarily, or if the `epoch` that it sent is newer than its member epoch.
 fn settings(
     group: &LocalGroup<'_>,
     known: Option<&Group>,
@@ -260,7 +267,8 @@ async fn join(
     Ok(())
 }
 
-/// Releases the revoked partitions that the consumer cannot be processing.
+/// Completes the revocation of the partitions that the consumer can no longer be processing, so
+/// that their next owners can start. `owned` lists its partitions, if its heartbeat included them.
 async fn acknowledge(
     group: &LocalGroup<'_>,
     id: &MemberId,
@@ -272,8 +280,9 @@ async fn acknowledge(
             owned.retain(|partition| member.holdings.contains_key(partition));
             delivery.record_report(owned);
         } else if delivery.needs_report(&revoking) {
-            // A consumer sends all fields again after it has looked up its coordinator. Other errors
-            // make librdkafka repeat the same request.
+            // Return `NOT_COORDINATOR` to make the consumer look up its coordinator again. Its next
+            // heartbeat then has all fields, including the owned partitions. After other errors,
+            // librdkafka repeats the same request.
             let message = "the coordinator needs to know which partitions the member owns";
             return Err(Error::new(ErrorCode::NotCoordinator, message));
         }
@@ -286,7 +295,8 @@ async fn acknowledge(
     Ok(())
 }
 
-/// Runs `access` on the member and on what this leader has exchanged with it.
+/// Runs `access` on member `id` and on its `Delivery`: the in-memory record of the assignments that
+/// were sent to the member, and of the partitions that it reported as owned.
 fn with_delivery<T>(
     group: &LocalGroup<'_>,
     id: &MemberId,
@@ -295,7 +305,8 @@ fn with_delivery<T>(
     group.read(|known| {
         let member = known.and_then(|known| known.member(id.as_str()));
         let member = member.ok_or_else(|| no_member(&group.name, id, known))?;
-        // The previous leader may have sent the consumer any of its partitions.
+        // After a coordinator failover, it is unknown what the previous leader sent to the
+        // consumer. Assume that the consumer may be processing any of its partitions.
         let after_failover = || Delivery::new(member.holdings.keys().copied().collect());
         let key = (group.name.clone(), id.clone());
         Ok(group
@@ -303,7 +314,8 @@ fn with_delivery<T>(
     })
 }
 
-/// The member's partitions that are being revoked, or those that are not.
+/// The member's partitions that are being revoked if `revoking` is true, and otherwise the
+/// partitions that it keeps.
 fn partitions(member: &Member, revoking: bool) -> Partitions {
     member.holdings.iter().filter(|(_, it)| it.revoking == revoking).map(|(at, _)| *at).collect()
 }

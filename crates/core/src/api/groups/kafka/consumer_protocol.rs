@@ -73,7 +73,8 @@ fn read_topic<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
     let length = rest.try_get_u16().ok()?;
     let (topic, after) = rest.split_at_checked(length.into())?;
     *rest = after;
-    // Tools print the name, so it must not be able to control a terminal.
+    // Reject control characters: admin tools print the topic name, and an escape sequence in it
+    // could control the operator's terminal.
     std::str::from_utf8(topic).ok().filter(|it| !it.is_empty() && !it.contains(char::is_control))
 }
 

@@ -20,7 +20,8 @@ use crate::{Error, Session};
 /// The rebalance protocol of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupKind {
-    /// The members assign the partitions. As in Kafka, this includes a group that has only offsets.
+    /// Kafka's classic protocol, in which the members assign the partitions. As in Kafka, a group
+    /// that has only committed offsets also counts as classic.
     Classic,
     /// The coordinator assigns the partitions, to KIP-848 consumers or to native members.
     Consumer,
@@ -59,7 +60,7 @@ pub struct GroupSummary {
 pub struct GroupDescription {
     /// What a listing shows.
     pub summary: GroupSummary,
-    /// The assignor. Empty while a classic group is not stable.
+    /// The name of the group's partition assignor. Empty while a classic group is rebalancing.
     pub protocol: String,
     /// The group epoch or classic generation.
     pub epoch: i32,
@@ -169,7 +170,8 @@ fn summary(id: &GroupName, group: &Group) -> GroupSummary {
 fn describe(session: &Session, id: &GroupName, group: &Group) -> GroupDescription {
     let (protocol, epoch, members) = match group.classic() {
         Some(classic) => {
-            // As in Kafka, the protocol and its bytes are shown only once they are settled.
+            // As in Kafka, show the group's protocol and its members' metadata and assignments only
+            // while the group is stable, because a rebalance can change them.
             let protocol = classic.protocol().filter(|_| classic.phase() == Phase::Stable);
             let members = classic.members().map(|(id, it)| classic_member(id, it, protocol));
             (protocol, classic.generation() as i32, members.collect())

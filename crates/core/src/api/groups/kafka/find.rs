@@ -14,7 +14,8 @@ use crate::coordinator::create_coordinators;
 use crate::network::Endpoint;
 use crate::{Error, Session};
 
-/// How long a request waits for an election. That is usually faster than the client's backoff.
+/// How long a FindCoordinator request waits for the coordinator to elect a leader. Waiting is
+/// usually faster than failing, after which the client would back off before it retries.
 const ELECTION_WAIT: Duration = Duration::from_secs(1);
 
 /// The delay before looking for a leader again.
@@ -39,7 +40,8 @@ impl Session {
         groups: &'a [String],
     ) -> BoxFuture<'a, Vec<Result<CoordinatorAddress, Error>>> {
         Box::pin(async move {
-            // Shared by all groups, so that a long list does not multiply the waits.
+            // All groups in the request share one preparation and one deadline, so that the broker
+            // does not wait for an election again for each group.
             let mut prepared = None;
             let mut found = Vec::with_capacity(groups.len());
             for group in groups {
@@ -50,7 +52,8 @@ impl Session {
     }
 }
 
-/// The cluster once it has coordinators, and how long to wait for their leaders.
+/// The result of making sure that the group coordinators exist: the cluster, and the deadline for
+/// waiting until the coordinators have leaders.
 type Prepared = Result<(Arc<Cluster>, Instant), Error>;
 
 async fn find(
@@ -93,7 +96,8 @@ async fn prepare(session: &Session) -> Prepared {
             .require(FeatureLevel::KAFKA, "a Kafka consumer group")
             .map_err(rejected)?;
     }
-    // Creating them fails while the cluster has too few brokers, for example. The client retries.
+    // Creating the coordinators can fail, for example while the cluster has too few brokers. Return
+    // an error that makes the client retry.
     let created = create_coordinators(&session.core, &cluster, deadline).await;
     created.map_err(|err| Error::new(ErrorCode::CoordinatorNotAvailable, err.message))?;
     Ok((cluster, Instant::now() + ELECTION_WAIT))

@@ -54,12 +54,13 @@ pub struct Generation {
     pub member: MemberId,
     /// The kind of group.
     pub protocol_type: String,
-    /// The protocol that the members have elected.
+    /// The protocol that was chosen from those that the members support. For consumers, this names
+    /// the assignor.
     pub protocol: String,
     /// The member that computes the assignment.
     pub leader: MemberId,
-    /// Set if this static member took over from the leader of a stable group. The assignment stands,
-    /// so the member must not compute another.
+    /// The member id of the previous group leader, if this static member has replaced it in a
+    /// stable group. The existing assignment stays valid, so the member must not compute another.
     pub replaced_leader: Option<MemberId>,
     /// All members if this member is the leader, and otherwise none.
     pub members: Vec<GenerationMember>,
@@ -143,8 +144,8 @@ async fn enter_rebalance(
             let (classic, member) = identify(known, &id, instance)?;
             Ok((!member.has_joined).then(|| generation(classic, &id, old_leader.as_ref())))
         };
-        // `None` means that the next rebalance began before this task saw the generation. The
-        // client would only be told to rejoin, so do that for it.
+        // `None` means that another rebalance began before this task could read the generation. The
+        // client would only be told to join again, so the loop does that on its behalf.
         if let Some(generation) = group.park(&id, poll).await? {
             return Ok(generation);
         }

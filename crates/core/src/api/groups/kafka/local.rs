@@ -16,10 +16,12 @@ use crate::{Error, Session, invalid};
 /// How long a request waits for the coordinator's quorum, like Kafka's `offsets.commit.timeout.ms`.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a parked request counts as a heartbeat. The shortest session timeout is one second.
+/// How often a request that waits for a rebalance is recorded as a heartbeat of its member. This
+/// must be well below the shortest session timeout, which is one second.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(400);
 
-/// How much of a client id or instance id goes into a member id, which also has to hold a UUID.
+/// The most bytes of a client id or instance id that are used as the prefix of a generated member
+/// id. The limit leaves room for the UUID that follows.
 const ID_PREFIX_BYTES_MAX: usize = 200;
 
 /// A consumer group that the caller may use. The group does not have to exist.
@@ -39,8 +41,9 @@ impl<'a> LocalGroup<'a> {
         session.authorize(operation, Resource::Group(id))?;
         let name = group_name(id)?;
         let cluster = session.core.cluster()?;
-        // The level may only look too low because this broker has just started. FindCoordinator
-        // refreshes the metadata, and then tells the client if it really is.
+        // Return `NOT_COORDINATOR` if the cluster's feature level is too low for Kafka groups,
+        // because this broker's metadata may just be stale after a restart. The client then sends
+        // FindCoordinator, which refreshes the metadata and reports a level that really is too low.
         let serves =
             cluster.machine().feature_level() >= FeatureLevel::KAFKA && !session.core.is_stopping();
         let led = cluster.coordinator_of(&name).and_then(|id| cluster.led_coordinator(id));
@@ -48,13 +51,15 @@ impl<'a> LocalGroup<'a> {
         Ok(Self { session, led, name })
     }
 
-    /// Looks at the group. The reference cannot be held across a wait, because applying a command
-    /// copies the group if a reader still holds it.
+    /// Calls `read` with the group's state, or with `None` if the group does not exist. Using a
+    /// closure keeps callers from holding the state across an `.await`, which would force the
+    /// coordinator to copy it to apply a command.
     pub(super) fn read<T>(&self, read: impl FnOnce(Option<&Group>) -> T) -> T {
         read(self.led.coordinator.group(self.name.as_str()).as_deref())
     }
 
-    /// Like [`Self::read`], but confirms the leadership and looks again before it fails.
+    /// Like [`Self::read`], for a `check` that can fail. The local state may be stale, so after a
+    /// failure this confirms the coordinator's leadership with a quorum and runs `check` again.
     pub(super) async fn check<T>(
         &self,
         check: impl Fn(Option<&Group>) -> Result<T, Error>,
@@ -79,7 +84,8 @@ impl<'a> LocalGroup<'a> {
         self.with_quorum(self.led.coordinator.propose(&command)).await
     }
 
-    /// Runs a step that needs the quorum. A leader that is cut off from it notices late.
+    /// Runs `step`, which needs the coordinator's Raft quorum, with a timeout. Without one, a
+    /// leader that is cut off from its quorum would block the request until it notices.
     pub(super) async fn with_quorum<T>(
         &self,
         step: impl Future<Output = Result<T, CommandError>>,
@@ -88,8 +94,9 @@ impl<'a> LocalGroup<'a> {
         result.map_err(|err| command_error(&self.led, &self.name, err))
     }
 
-    /// Parks a request until `poll` has an answer. The member cannot send heartbeats meanwhile, so
-    /// the request keeps its session alive. The group's rebalance timeout bounds the wait.
+    /// Holds a member's request until `poll` returns a value for the group's state. The member
+    /// cannot send heartbeats meanwhile, so the waiting request keeps its session alive. The
+    /// group's rebalance timeout bounds the wait.
     pub(super) async fn park<T>(
         &self,
         member: &MemberId,
@@ -129,7 +136,8 @@ impl<'a> LocalGroup<'a> {
         self.session.core.sessions.record_heartbeat(id, term, &self.name, member);
     }
 
-    /// Uses the state that the coordinator's leader keeps in memory.
+    /// Runs `access` on the unreplicated state that the coordinator's leader keeps for Kafka
+    /// clients, such as rebalance timers and pending member ids.
     pub(super) fn memory<T>(&self, access: impl FnOnce(&mut KafkaMemory) -> T) -> T {
         let (id, term) = (self.led.coordinator.id(), self.led.leadership.term);
         self.session.core.sessions.with_kafka(id, term, access)

@@ -38,7 +38,8 @@ pub use offsets::{ByTopic, KafkaOffset};
 
 use crate::Error;
 
-/// The futures are boxed so that they are compiled here, and not again in the front end.
+/// The result of a Kafka group call. The future is boxed so that its code is compiled once in this
+/// crate, and not again in the Kafka front end.
 type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 /// How a client describes itself. The group stores it for display.

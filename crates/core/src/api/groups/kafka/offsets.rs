@@ -16,7 +16,8 @@ use crate::api::groups::offsets::{all_offsets, classic_subscriptions, is_subscri
 use crate::auth::{Operation, Resource};
 use crate::{Error, Session};
 
-/// The most offsets in one command. With the longest metadata, they still fit into a log entry.
+/// The most offsets in one coordinator command. This many fit into one log entry, even if each has
+/// a metadata string of the maximum length.
 const COMMAND_OFFSETS_MAX: usize = 1_500;
 
 /// One value per partition, grouped by topic name and then listed by partition number.
@@ -33,7 +34,8 @@ pub struct KafkaOffset {
     pub metadata: String,
 }
 
-/// The result for one partition. It is only a code, because a request can name very many.
+/// The result for one partition. An error is only a code without a message, to save memory when a
+/// request names very many partitions.
 type PartitionResult<T> = Result<T, ErrorCode>;
 
 impl Session {

@@ -27,7 +27,7 @@ use crate::auth::{Operation, Resource};
 use crate::limits::budget::Reservation;
 use task::Subscriber;
 
-/// The maximum number of responses queued for HTTP/2.
+/// The maximum number of a subscription's responses that may wait for HTTP/2 to send them.
 const RESPONSES_MAX: usize = 1;
 
 /// A response and its memory reservation, which is held until the front end has sent the response.

@@ -18,7 +18,8 @@ pub(super) struct OwnedPartition {
     pub(super) puller: Puller,
     /// Whether `puller` was asked for the next chunk of records and has not delivered it yet.
     requested: bool,
-    /// `None` while the start offset is being looked up.
+    /// Which records were sent, acknowledged and committed. `None` while the offset to start at is
+    /// being looked up.
     progress: Option<Progress>,
     /// For each buffered chunk of records that has not been sent completely: its end offset, and
     /// the memory reserved for it.
@@ -183,7 +184,8 @@ impl Progress {
         }
     }
 
-    /// Whether the start offset is committed.
+    /// Whether the offset at which this member starts reading has been committed. No records are
+    /// read before that.
     fn has_begun(&self) -> bool {
         self.committed >= self.start
     }

@@ -246,7 +246,8 @@ impl Source {
 /// The delay before a retry, or `None` if the error is permanent.
 fn retry_delay(error: &Error) -> Option<Duration> {
     match error.error_code() {
-        // Don't end the stream for a deleted topic: it may be subscribed to other topics too.
+        // Retry if the topic was deleted, instead of ending the stream: the client may subscribe to
+        // other topics too.
         Ok(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
             Some(DELETED_TOPIC_RETRY_DELAY)
         }

@@ -176,7 +176,8 @@ impl Subscriber {
                 Ok(())
             }
         };
-        // A partition whose leader does not respond in time stays without a committed offset.
+        // Wait briefly for start offsets that are still being looked up, so that they are committed
+        // below. A partition whose leader does not respond in time gets no committed offset.
         let _ = timeout(FINAL_LOOKUP_TIMEOUT, self.await_start_offsets()).await;
         let due = self.due();
         if !due.is_empty()
@@ -383,8 +384,8 @@ impl Subscriber {
         }
     }
 
-    /// Sends as much as credit and HTTP/2 allow, one response per partition in turn. Returns
-    /// whether more is waiting for HTTP/2 to accept it.
+    /// Sends as many records as the client's flow-control credit and HTTP/2 allow. The partitions
+    /// take turns, with one response each. Returns whether more is waiting for HTTP/2 to accept it.
     fn send(&mut self) -> bool {
         loop {
             let Ok(permit) = self.responses.try_reserve() else {
