@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use crate::{grpc, http, kafka, listener};
 
-/// How often a stopping broker checks whether its calls have ended.
+/// How often a stopping broker checks whether the client calls in progress have ended.
 const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long connections stay open after the last call, so that its response reaches the client.
@@ -120,11 +120,13 @@ impl Broker {
         let internal = bind(&config, &env, ListenerName::Internal, &mut addresses).await?;
         let mut monitoring = bind(&config, &env, ListenerName::Http, &mut addresses).await?;
         let kafka = bind_kafka(&config, &env, &mut addresses).await?;
-        // Request an id only after all local checks, so that a failed start does not use one up.
+        // Ask the cluster for a broker id only after all local checks have passed, so that a failed
+        // start does not waste an id.
         let core = tokio::select! {
             biased;
             core = data_dir.core(config, env, authorizer) => core?,
-            // Answer liveness probes meanwhile, or a supervisor would restart the broker.
+            // Answer liveness probes while waiting for the id. Otherwise a supervisor would restart
+            // the broker.
             () = http::serve(None, &mut *monitoring) => unreachable!("it serves forever"),
         };
         let config = core.config();
@@ -201,7 +203,8 @@ impl Broker {
         self.end_tasks();
         let calls_deadline = deadline.min(Instant::now() + within / STREAMS_SHARE);
         let closed = async {
-            // The HTTP listener is aborted below. The others end by themselves.
+            // Wait for all listener tasks except the HTTP one, which never ends by itself and is
+            // aborted below.
             while self.listeners.len() > 1 {
                 self.listeners.join_next().await;
             }

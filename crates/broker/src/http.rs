@@ -64,7 +64,7 @@ fn router(connection: Connection) -> Router {
 #[derive(Debug)]
 struct Connection {
     core: Option<Arc<Core>>,
-    /// Limits how many metrics pages are in memory at once.
+    /// Limits how many `/metrics` responses (pages) are in memory at once, across all connections.
     pages: Arc<Semaphore>,
     /// This connection's permit from `pages`. It is held until the connection closes, because only
     /// then is the metrics page certain to be freed.

@@ -33,7 +33,7 @@ use tidelog_core::{Budget, Core, Reservation, exhausted, limits};
 /// end after one message.
 const STREAMS: [&str; 4] = ["Produce", "Fetch", "Subscribe", "ServerReflectionInfo"];
 
-/// Admits calls up to `limits.calls`.
+/// Middleware that limits the number of concurrent gRPC calls to `limits.calls`.
 #[derive(Clone, Debug)]
 pub(crate) struct Admission<S> {
     pub(super) core: Arc<Core>,
@@ -100,7 +100,7 @@ struct RequestBody {
     streams: bool,
     cursor: Cursor,
     memory: Reservation,
-    /// The timeout for the rest of the current message.
+    /// The timer that fails the request if the rest of a partly received message arrives too late.
     timeout: Option<Pin<Box<Sleep>>>,
     rejected: bool,
 }
@@ -215,7 +215,7 @@ impl Cursor {
 /// The largest chunk of a response that is passed to HTTP/2 at once.
 const CHUNK_BYTES_MAX: usize = 128 * 1024;
 
-/// A response body that holds its reservations until it has been sent.
+/// A response body that keeps the call's memory reservations until the body has been sent.
 struct ResponseBody<T> {
     body: Body,
     /// The unsent rest of a frame that is sent in chunks.

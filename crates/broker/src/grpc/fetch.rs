@@ -21,7 +21,7 @@ use tidelog_types::batch::SharedBatch;
 use tokio::time::Instant;
 use tonic::Status;
 
-/// The client's side of the stream.
+/// The requests that the client sends on a fetch stream.
 type Requests = BoxStream<'static, Result<FetchRequest, Status>>;
 
 /// Opens a fetch stream. The first request must name the partition and the start position.
@@ -59,7 +59,7 @@ struct Fetch {
     /// How many more bytes the client has allowed the broker to send (flow control). It is negative
     /// after a response that was larger than the remaining allowance.
     credit: i64,
-    /// The reservation for the response that HTTP/2 is sending.
+    /// The memory reserved for the response that HTTP/2 is currently sending.
     memory: Option<Reservation>,
 }
 

@@ -23,7 +23,8 @@ use tower::Service;
 
 use tidelog_core::Core;
 
-/// Applies the rules of this module to the calls of the inner service.
+/// Middleware that changes how the calls of the inner service behave while the broker starts,
+/// catches up or stops. The module documentation lists the rules.
 #[derive(Clone, Debug)]
 pub(crate) struct Lifecycle<S> {
     pub(super) core: Arc<Core>,

@@ -118,8 +118,9 @@ fn builder() -> Server {
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .max_frame_size(limits::FRAME_BYTES_MAX)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION_MAX)
-        // Clients of a busy broker cancel calls that it has not started yet. By default, 20 such
-        // resets close the connection and fail every batch in flight on it.
+        // When the broker is busy, clients cancel calls that it has not started yet, and each
+        // cancellation resets an HTTP/2 stream. Raise the limit on such resets: by default, 20 of
+        // them close the connection and fail every batch in flight on it.
         .http2_max_pending_accept_reset_streams(Some(limits::STREAMS_PER_CONNECTION_MAX as usize))
         .http2_max_header_list_size(limits::HEADERS_BYTES_MAX)
         .http2_keepalive_interval(Some(limits::KEEPALIVE_INTERVAL))

@@ -17,7 +17,7 @@ use super::lanes::Lanes;
 /// How many requests are read before the stream checks for finished responses again.
 const REQUESTS_PER_TURN: usize = 64;
 
-/// The client's side of the stream.
+/// The requests that the client sends on a produce stream.
 type Requests = BoxStream<'static, Result<ProduceRequest, Status>>;
 
 /// One produce stream.

@@ -22,7 +22,7 @@ use super::admission::ResponseGuard;
 type Reply<T> = Result<Response<T>, Status>;
 type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
-/// The services of one listener.
+/// Implements the public gRPC services for one of the broker's listeners.
 #[derive(Clone, Debug)]
 pub(super) struct Services {
     pub(super) core: Arc<Core>,

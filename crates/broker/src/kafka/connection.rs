@@ -1,5 +1,5 @@
-//! One Kafka connection. Its reading half admits requests and queues their future responses, and
-//! its writing half sends those in the same order.
+//! Serves one Kafka connection. The reading half decodes requests and queues a future for each
+//! response. The writing half awaits those futures and sends the responses in request order.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ use super::receive::{Closed, Frames, Rejection, UNRESERVED_BYTES, reserve};
 use super::{Context, dispatch, versions};
 use crate::listener::Accepted;
 
-/// The memory that each pipelined produce request may use without a reservation.
+/// The memory that each pipelined produce request may use without reserving it from the broker's
+/// memory budget.
 const UNRESERVED_PRODUCE_BYTES: usize = 2 * UNRESERVED_BYTES / limits::KAFKA_PIPELINE_MAX;
 
 /// A response that is ready to be sent.
@@ -27,7 +28,7 @@ const UNRESERVED_PRODUCE_BYTES: usize = 2 * UNRESERVED_BYTES / limits::KAFKA_PIP
 pub(super) struct Response {
     /// Empty for a produce request with `acks=0`.
     pub(super) frame: Frame,
-    /// The reservations of the fetched batches in the frame.
+    /// The memory reserved for the fetched record batches in `frame`, held until it has been sent.
     pub(super) memory: Vec<Reservation>,
 }
 
@@ -37,12 +38,12 @@ impl From<Frame> for Response {
     }
 }
 
-/// A request that waits for its turn to respond.
+/// A request whose response is queued behind the responses to earlier requests.
 struct Pending {
     response: BoxFuture<'static, Result<Response, Closed>>,
-    /// The memory of the decoded request.
+    /// The memory reserved for the decoded request, released once the response has been sent.
     _memory: Option<Reservation>,
-    /// Dropped once the response is sent.
+    /// Dropped once the response is sent, which tells the reading half that the request is done.
     _sent: oneshot::Sender<()>,
 }
 
@@ -95,20 +96,23 @@ async fn read_requests(
         let (frame, frame_memory) = frames.next().await?;
         let (sent, is_sent) = oneshot::channel();
         let (pending, runs_alone) = admit(cx, &mut producer, frame, sent).await?;
-        // A produce request's batches are now in the in-flight budget. Other requests keep the frame.
+        // A produce request can release its frame's reservation, because its batches now count
+        // against the budget for in-flight batches. Other requests hold it until they finish.
         let _frame_memory = runs_alone.then_some(frame_memory);
         if queue.send(pending).await.is_err() {
             return Ok(());
         }
         if runs_alone {
-            // The sender signals by being dropped.
+            // Wait until the response has been sent. The writing half signals that by dropping
+            // `sent`, so an error is the expected result.
             let _ = is_sent.await;
         }
     }
 }
 
-/// Decodes a request, and queues its batches if it has any. Also returns whether the request must
-/// finish before the next one is read.
+/// Decodes a request and creates the future for its response. For a produce request, also queues
+/// the batches. The returned flag tells whether the request must finish before the next one is
+/// read, which is true for everything but `Produce`.
 async fn admit(
     cx: &mut Context,
     producer: &mut Option<Producer>,
@@ -146,7 +150,8 @@ async fn admit(
     Ok((Pending { response, _memory, _sent }, runs_alone))
 }
 
-/// Completes and sends the responses one by one, until the reading half has ended.
+/// Awaits each queued response and sends it, in request order. Returns once the reading half has
+/// ended and the queue is empty.
 async fn write_responses(
     core: &Core,
     mut io: impl AsyncWrite + Unpin,
@@ -155,7 +160,8 @@ async fn write_responses(
     while let Some(mut pending) = queue.recv().await {
         let Response { mut frame, mut memory } = (&mut pending.response).await?;
         if memory.is_empty() {
-            // A description of many topics or groups can be large, and the client may not read it.
+            // Reserve memory for the response. One that describes many topics or groups can be
+            // large, and it stays in memory for as long as the client doesn't read it.
             memory.push(reserve(core, frame.remaining(), UNRESERVED_BYTES).await?);
         }
         let written = timeout(limits::MESSAGE_TIMEOUT, io.write_all_buf(&mut frame)).await;

@@ -1,4 +1,4 @@
-//! Picks the handler of each request that runs alone.
+//! Routes each Kafka request to its handler, except `Produce`, which the connection pipelines.
 
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_kafka::{Request, encode_response};
@@ -13,7 +13,8 @@ pub(super) fn handle(
     correlation_id: i32,
     request: Request,
 ) -> BoxFuture<'static, Result<Response, Closed>> {
-    // Each handler gets its own box, or every request would allocate for the largest of them.
+    // Box each handler's future separately. With one future for all APIs, every request would
+    // allocate as much memory as the largest handler needs.
     macro_rules! handlers {
         ($($api:ident => $handler:path,)*) => {
             match request {
@@ -23,7 +24,8 @@ pub(super) fn handle(
                     Ok(Response { frame: encode_response(correlation_id, cx.version, &response), memory })
                 }.boxed(),
                 Request::Metadata(request) => async move {
-                    // Before version 13, the response has no error code. The client tries another broker.
+                    // Before version 13, the response cannot carry a top-level error. Close the
+                    // connection instead, so that the client tries another broker.
                     let response = metadata::metadata(&cx, request).await;
                     let response = response.map_err(|error| Closed::Failed(error.message))?;
                     Ok(encode_response(correlation_id, cx.version, &response).into())

@@ -7,10 +7,11 @@ use tidelog_core::{Core, Error};
 use tidelog_kafka::code;
 use tidelog_types::ErrorCode;
 
-/// The Kafka code of an error, for the APIs that accept any code.
+/// Converts an error to a Kafka error code, for the APIs in which clients handle any code.
 pub(super) fn code(error: &Error) -> i16 {
     match error.error_code() {
-        // An unknown outcome must not look like a definite failure.
+        // The request may have taken effect. Report a timeout, so that the client does not treat it
+        // as a definite failure.
         Ok(ErrorCode::UnknownServerError) if error.maybe_written => code::REQUEST_TIMED_OUT,
         Ok(ErrorCode::ResourceExhausted | ErrorCode::ClusterNotFormed) => code::REQUEST_TIMED_OUT,
         Ok(ErrorCode::StorageFull | ErrorCode::ReplicaQuarantined) => code::KAFKA_STORAGE_ERROR,
@@ -20,7 +21,7 @@ pub(super) fn code(error: &Error) -> i16 {
     }
 }
 
-/// The Kafka code of an error that a partition's leader reports.
+/// Converts the error of a request to a partition's leader to a Kafka error code.
 pub(super) fn partition_code(error: &Error) -> i16 {
     match error.error_code() {
         Ok(
@@ -37,15 +38,16 @@ pub(super) fn partition_code(error: &Error) -> i16 {
 pub(super) fn read_code(error: &Error) -> i16 {
     match partition_code(error) {
         code::REQUEST_TIMED_OUT | code::OFFSET_NOT_AVAILABLE => code::NOT_LEADER_OR_FOLLOWER,
-        // The broker repairs a corrupt replica, so the client should not give up.
+        // The broker repairs a corrupt replica, so return a code that the client retries.
         code::CORRUPT_MESSAGE => code::KAFKA_STORAGE_ERROR,
         code::INVALID_TOPIC_EXCEPTION => code::UNKNOWN_TOPIC_OR_PARTITION,
         code => code,
     }
 }
 
-/// Keeps a broker that is not ready, and may lack metadata, from reporting that a topic does not
-/// exist. Some clients would fail or drop their buffered records.
+/// Replaces an "unknown topic" code with `NOT_LEADER_OR_FOLLOWER` while the broker is not ready,
+/// because its metadata may be out of date. Some clients fail or drop their buffered records when
+/// they are told that a topic does not exist.
 pub(super) fn unless_outdated(core: &Core, code: i16) -> i16 {
     let is_unknown = matches!(code, code::UNKNOWN_TOPIC_OR_PARTITION | code::UNKNOWN_TOPIC_ID);
     if is_unknown && core.not_ready().is_some() { code::NOT_LEADER_OR_FOLLOWER } else { code }

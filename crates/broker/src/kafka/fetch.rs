@@ -20,16 +20,16 @@ use super::redirect::Redirects;
 use super::topic::{Topic, leader_epoch};
 use super::{Context, errors};
 
-/// One partition of a request.
+/// One partition of a fetch request, with the batches read from it so far.
 struct Slot {
     index: i32,
     reader: Result<Reader, Error>,
     batches: Vec<SharedBatch>,
-    /// What is left of `partition_max_bytes`.
+    /// How many more bytes may be read before reaching the request's `partition_max_bytes`.
     bytes_left: usize,
 }
 
-/// The state of a long poll.
+/// The state of a fetch request while it collects batches and waits for more (a long poll).
 struct Poll {
     /// The partitions, in request order.
     slots: Vec<Slot>,
@@ -38,7 +38,8 @@ struct Poll {
     bytes_max: usize,
 }
 
-/// Also returns the reservations of the response's batches.
+/// Handles a `Fetch` request. Also returns the memory reserved for the fetched batches, which the
+/// caller must hold until the response has been sent.
 pub(super) async fn fetch(
     cx: &Context,
     request: FetchRequest,
@@ -104,7 +105,8 @@ impl Poll {
                     Ok(Some(fetched)) if !fetched.batches.is_empty() => fetched,
                     Ok(_) => break,
                     Err(error) => {
-                        // If the partition has batches, send those. The next request gets the error.
+                        // If batches were already read from this partition, send them without the
+                        // error. The client's next fetch will run into the error again.
                         if slot.batches.is_empty() {
                             slot.reader = Err(error);
                         } else {
@@ -119,7 +121,8 @@ impl Poll {
                 slot.bytes_left = slot.bytes_left.saturating_sub(bytes);
                 slot.batches.extend(fetched.batches);
                 self.memory.push(fetched.memory);
-                // A batch that does not fit would be read from disk in vain.
+                // Stop reading if the response has less room than the largest batch just read. The
+                // next batch would probably be read from disk only to be left out.
                 if Some(self.bytes_max.saturating_sub(self.bytes)) < largest && reader.is_behind() {
                     self.bytes_max = 0;
                 }
@@ -130,8 +133,8 @@ impl Poll {
         }
     }
 
-    /// Whether waiting is pointless. That includes a partition that is at its size limit, or a
-    /// `min_bytes` above that limit would delay every response.
+    /// Whether to respond now instead of waiting for more records. Also true if a partition has
+    /// reached its size limit: otherwise a `min_bytes` above that limit would delay every response.
     fn is_complete(&self, bytes_min: usize) -> bool {
         let is_full = |slot: &Slot| slot.reader.as_ref().is_ok_and(Reader::is_behind);
         self.bytes >= bytes_min
@@ -144,7 +147,8 @@ impl Poll {
     async fn wait(&mut self, deadline: Instant) {
         let readers = self.slots.iter_mut().filter_map(|slot| slot.reader.as_mut().ok());
         let (changed, at, _) = select_all(readers.map(|it| it.changed(deadline).boxed())).await;
-        // A poll waits only while every slot has a reader, so `at` is the position of the slot.
+        // `at` indexes the readers. It also indexes `slots`, because a fetch waits only if every
+        // slot has a reader.
         if let Err(error) = changed {
             self.slots[at].reader = Err(error);
         }
@@ -176,7 +180,7 @@ fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> Partit
             let error = cx.session.fetch_failed(error);
             let (leader_id, leader_epoch) = redirects.leader(&error);
             let error_code = match errors::read_code(&error) {
-                // Clients before version 6 do not know this code.
+                // Clients that send a `Fetch` version below 6 do not know `KAFKA_STORAGE_ERROR`.
                 code::KAFKA_STORAGE_ERROR if cx.version < 6 => code::NOT_LEADER_OR_FOLLOWER,
                 code => errors::unless_outdated(&cx.core, code),
             };
@@ -200,8 +204,9 @@ fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> Partit
     }
 }
 
-/// Leaves out the batches that compaction has emptied, because runs of them stall some clients. The
-/// last batch stays, since the client's next offset follows from it.
+/// Builds a partition's records for the response. Leaves out batches that compaction has emptied,
+/// because a series of empty batches stalls some clients. The last batch is always kept, because
+/// the client computes its next fetch offset from it.
 fn records(mut batches: Vec<SharedBatch>) -> Records {
     let last = batches.pop();
     let kept = batches.into_iter().filter(SharedBatch::has_records).chain(last);

@@ -22,11 +22,12 @@ use tokio::time::Instant;
 use super::security::authorized_operations;
 use super::{Context, errors};
 
-/// Tools ask for these topics. Creating them would suggest that they hold what they hold in Kafka.
+/// Internal topics that a `Metadata` request never creates. Kafka tools ask for them, and would
+/// take an auto-created topic for the real store of offsets or transactions.
 const NEVER_AUTO_CREATED: [&str; 3] =
     [CONSUMER_GROUPS_TOPIC, "__consumer_offsets", "__transaction_state"];
 
-/// How long a request waits for the leaders of the topics that it created.
+/// How long a `Metadata` request waits for the topics that it auto-created to elect leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The value of `endpoint_type` that asks for brokers instead of controllers (KIP-919).
@@ -34,6 +35,8 @@ const BROKERS_ENDPOINT: i8 = 1;
 
 type Layouts = Vec<Result<TopicLayout, Error>>;
 
+/// Handles a `Metadata` request.
+///
 /// # Errors
 /// If this broker has no metadata yet.
 pub(super) async fn metadata(
@@ -61,7 +64,8 @@ pub(super) async fn metadata(
         let resource = Resource::Topic(topic.name.as_deref().unwrap_or_default());
         topic.topic_authorized_operations = authorized_operations(&cx.session, resource);
     }
-    // A leader may have died since it was looked up, but clients fail on one that is not listed.
+    // List the live brokers, and also every broker that the response names as a leader. A leader
+    // may have just died, but clients fail if a leader is missing from the broker list.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let leaders: BTreeSet<i32> = partitions.map(|partition| partition.leader_id).collect();
     let brokers = cx.session.brokers()?;
@@ -86,6 +90,8 @@ pub(super) async fn metadata(
     })
 }
 
+/// Handles a `DescribeCluster` request.
+///
 /// # Errors
 /// If this broker has no metadata yet.
 pub(super) fn describe_cluster(
@@ -126,7 +132,7 @@ fn cluster_operations(cx: &Context, is_requested: bool) -> i32 {
     if is_requested { authorized_operations(&cx.session, Resource::Cluster) } else { i32::MIN }
 }
 
-/// Broker ids are at most `i32::MAX`.
+/// Converts a broker id to Kafka's signed node id. It fits, since ids are at most `i32::MAX`.
 const fn node_id(id: BrokerId) -> i32 {
     id.0 as i32
 }
@@ -141,8 +147,8 @@ fn distinct(requested: Vec<MetadataRequestTopic>) -> Vec<TopicRef> {
     requested.into_iter().map(topic_ref).filter(|topic| seen.insert(topic.clone())).collect()
 }
 
-/// Creates the requested topics that do not exist, and replaces their entries in `layouts`. The
-/// client asks again for any beyond the limit of one call.
+/// Auto-creates the requested topics that do not exist, and replaces their entries in `layouts`. It
+/// creates at most `ADMIN_TOPICS_MAX` topics. The rest stay unknown until the client asks again.
 async fn create_missing(cx: &Context, requested: &[TopicRef], layouts: &mut Layouts) {
     let missing =
         requested.iter().enumerate().filter_map(|(at, topic)| match (topic, &layouts[at]) {
@@ -199,7 +205,8 @@ fn describe_topic(topic: TopicLayout) -> MetadataResponseTopic {
             error_code: partition.leader.map_or(code::LEADER_NOT_AVAILABLE, |_| code::NONE),
             partition_index,
             leader_id: partition.leader.map_or(-1, node_id),
-            // Clients ignore metadata with a lower epoch than they have seen, so never invent one.
+            // Report an unknown leader epoch as -1 instead of guessing. After a guess that is too
+            // high, clients would ignore later metadata with the real, lower epoch.
             leader_epoch: partition.leader_epoch.unwrap_or(-1),
             replica_nodes: ids(partition.replicas),
             isr_nodes: ids(partition.live_voters),
@@ -220,7 +227,7 @@ fn failed_topic(cx: &Context, topic: TopicRef, error: &Error) -> MetadataRespons
     };
     let (name, topic_id) = match topic {
         TopicRef::Name(name) => (Some(name), Uuid(0)),
-        // The name can be null only from version 12 on.
+        // The topic name can be null only from version 12 on. Older versions get an empty name.
         TopicRef::Id(id) => ((cx.version < 12).then(String::new), Uuid(id.0)),
     };
     MetadataResponseTopic { error_code, name, topic_id, ..Default::default() }

@@ -43,7 +43,7 @@ use crate::listener::accept;
 struct Context {
     core: Arc<Core>,
     session: Session,
-    /// The version of the API.
+    /// The API version from the request's header, which the response must use too.
     version: i16,
     client_id: String,
     /// The client's IP address after a slash, as Kafka's tools show it. Empty if it is unknown.
@@ -72,7 +72,8 @@ pub(crate) async fn serve(core: Arc<Core>, listener: Box<dyn Listener>, permits:
             }
         }
     }
-    // Close the port first, so that clients try another broker.
+    // Close the listening socket first, so that new connections fail and clients try another
+    // broker.
     drop(incoming);
     while connections.join_next().await.is_some() {}
 }

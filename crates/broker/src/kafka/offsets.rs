@@ -18,10 +18,11 @@ use tidelog_types::{Term, Timestamp};
 use super::topic::{leader_epoch, partition};
 use super::{Context, errors};
 
-/// The most lookups of one request that run at once. Each waits for a quorum.
+/// How many of a request's offset lookups run concurrently. Each lookup waits for a response from a
+/// quorum of the partition's replicas.
 const CONCURRENCY_MAX: usize = 32;
 
-/// The timestamps that stand for a position instead of a time.
+/// Special timestamps with which a `ListOffsets` request asks for a position instead of a time.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;

@@ -28,20 +28,23 @@ use super::redirect::Redirects;
 use super::topic::Topic;
 use super::{Context, errors};
 
-/// The shortest timeout. Some clients send 0 with `acks=0` or `acks=1`, where Kafka ignores it.
+/// The lower bound for a produce request's timeout. Some clients send a timeout of 0 with `acks=0`
+/// or `acks=1`, because Kafka ignores the timeout in those modes.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The most entries in [`Producer::retrying`].
 const RETRYING_MAX: usize = 1024;
 
-/// A topic's name or id, a partition and a producer id.
+/// Identifies one producer's batches to one partition: (topic name, topic id, partition, producer
+/// id). A request sets either the name or the id.
 type Stream = (String, Uuid, i32, i64);
 
-/// The write side of one connection.
+/// Handles the produce requests of one Kafka connection.
 #[derive(Debug)]
 pub(super) struct Producer {
     appender: Appender,
-    /// The streams whose first batch, with sequence 0, has failed and not succeeded since.
+    /// The (partition, producer) pairs whose first batch, with sequence number 0, has failed and
+    /// has not been retried successfully yet.
     retrying: Arc<Mutex<BTreeSet<Stream>>>,
 }
 
@@ -90,7 +93,8 @@ impl Producer {
             if request.acks != 0 {
                 return Ok(encode_response(correlation_id, cx.version, &response).into());
             }
-            // As in Kafka, closing the connection makes the client refresh its metadata.
+            // With `acks=0` there is no response to carry an error. As in Kafka, close the
+            // connection on a failure, which makes the client refresh its metadata.
             let mut partitions =
                 response.responses.into_iter().flat_map(|it| it.partition_responses);
             let failure = partitions.find_map(|partition| partition.error_message);
@@ -122,8 +126,8 @@ impl Producer {
     }
 }
 
-/// Copies a batch unless it is nearly all of its frame. The log caches the batch, which would keep
-/// the whole frame in memory but count only the batch.
+/// Copies a batch out of its request frame, unless it makes up nearly the whole frame. Without the
+/// copy, the log's cache would keep the whole frame in memory but account only for the batch.
 fn detach(batch: Bytes, frame_bytes: usize) -> Bytes {
     if batch.len() >= frame_bytes - frame_bytes / 8 {
         batch
@@ -151,7 +155,8 @@ async fn respond(
                 track_retries(&mut retrying.locked(), stream, sequence, &mut response);
             }
             if response.error_code == code::UNKNOWN_PRODUCER_ID {
-                // Without a log start, the Java client repeats the batch instead of bumping its epoch.
+                // Include the log start offset. Without it, the Java client resends the batch
+                // unchanged instead of bumping its producer epoch.
                 let log_start = topic.partition(index).ok().and_then(|at| cx.session.log_start(at));
                 response.log_start_offset = log_start.map_or(-1, |offset| offset.to_wire());
             }
@@ -169,8 +174,9 @@ async fn respond(
     ProduceResponse { responses, node_endpoints, ..Default::default() }
 }
 
-/// Reports a batch as out of order if the partition does not know its producer only because the
-/// producer's first batch failed. Clients then resend both, whereas an unknown producer can be fatal.
+/// Tracks producers whose first batch failed, so that the partition does not know them yet. For
+/// their later batches, replaces `UNKNOWN_PRODUCER_ID`, which can be fatal to a client, with
+/// `OUT_OF_ORDER_SEQUENCE_NUMBER`, which makes the client resend the batches in order.
 fn track_retries(
     retrying: &mut BTreeSet<Stream>,
     stream: impl Fn() -> Stream,
@@ -197,7 +203,8 @@ fn acked(index: i32, ack: &Ack) -> PartitionProduceResponse {
     PartitionProduceResponse {
         index,
         base_offset: ack.appended.base_offset,
-        // Clients replace their own timestamps with any value other than -1.
+        // Send -1 unless the topic uses `LogAppendTime`, because clients replace their records'
+        // timestamps with any other value.
         log_append_time_ms: ack.log_append_time.map_or(-1, |time| time.0),
         log_start_offset: ack.appended.log_start,
         ..Default::default()
@@ -213,7 +220,8 @@ fn failed(index: i32, error: &Error, redirects: &mut Redirects) -> PartitionProd
     }
 }
 
-/// The offset is -1, because some clients take 0 for a success.
+/// Builds the response for a rejected batch. Its base offset is -1, because some clients treat
+/// offset 0 as a success.
 fn rejected(index: i32, error_code: i16) -> PartitionProduceResponse {
     PartitionProduceResponse { index, error_code, base_offset: -1, ..Default::default() }
 }
@@ -256,7 +264,7 @@ pub(super) async fn init_producer_id(
         Err(error) if error.error_code() == Ok(ErrorCode::ClusterAuthorizationFailed) => {
             failed(code::CLUSTER_AUTHORIZATION_FAILED)
         }
-        // Every client retries this code.
+        // Report any other failure as `COORDINATOR_LOAD_IN_PROGRESS`, which every client retries.
         _ => failed(code::COORDINATOR_LOAD_IN_PROGRESS),
     }
 }

@@ -10,8 +10,8 @@ use tidelog_kafka::RequestError;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The memory that one frame, or one request that runs alone, may use without a reservation. The
-/// broker's memory bound includes it for every connection.
+/// The memory that one frame, or one decoded request other than `Produce`, may use without
+/// reserving it from the memory budget. The broker's memory bound allows this much per connection.
 pub(super) const UNRESERVED_BYTES: usize = limits::CONNECTION_WINDOW_BYTES as usize / 4;
 
 /// Why the broker closes a connection.
@@ -23,7 +23,7 @@ pub(super) enum Closed {
     /// The client sent something that the broker cannot serve.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The protocol can report this error only by closing the connection.
+    /// A request failed, and its response cannot carry the error, so the broker disconnects.
     #[error("{0}")]
     Failed(String),
 }
@@ -86,8 +86,8 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         if size as usize > max {
             return Err(Rejection::Size { size, max }.into());
         }
-        // Reserve only once the client has sent much of the frame. Otherwise four bytes could hold
-        // the whole budget until the deadline.
+        // Read the first `UNRESERVED_BYTES` of the frame before reserving memory for all of it.
+        // Otherwise a client could tie up the whole budget by sending only a 4-byte size prefix.
         let (size, mut frame) = (size as usize, BytesMut::new());
         self.fill(&mut frame, size.min(UNRESERVED_BYTES), deadline).await?;
         let memory = reserve(&self.core, size, UNRESERVED_BYTES).await?;
@@ -114,8 +114,9 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 }
 
-/// Reserves `bytes` of `limits.receive_bytes` if they are more than `unreserved`. Waits for them,
-/// which stops the connection from being read and so slows the client down.
+/// Reserves `bytes` from the `limits.receive_bytes` budget, unless they are at most `unreserved`.
+/// Waits while the budget is exhausted. The connection is not read meanwhile, which applies
+/// backpressure to the client.
 pub(super) async fn reserve(
     core: &Core,
     bytes: usize,

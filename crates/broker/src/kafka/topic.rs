@@ -10,9 +10,9 @@ const BY_ID_FROM: i16 = 13;
 /// A topic that a request names.
 #[derive(Debug)]
 pub(super) struct Topic {
-    /// `None` if no topic has the id.
+    /// The topic's name, or `None` if the request gave an id that no topic has.
     name: Option<String>,
-    /// Empty if the request has the name.
+    /// The topic id as text, or empty if the request identified the topic by name.
     id: String,
 }
 
@@ -25,6 +25,8 @@ impl Topic {
         Self { name, id: TopicId(id).to_string() }
     }
 
+    /// Returns a reference to partition `index` of this topic.
+    ///
     /// # Errors
     /// If the topic's id is unknown or `index` is negative.
     pub(super) fn partition(&self, index: i32) -> Result<PartitionRef<'_>, Error> {
@@ -34,6 +36,8 @@ impl Topic {
     }
 }
 
+/// Builds a partition reference from a topic name, Kafka's signed partition index and a topic id.
+///
 /// # Errors
 /// If `index` is negative.
 pub(super) fn partition<'a>(
@@ -47,7 +51,7 @@ pub(super) fn partition<'a>(
     Ok(PartitionRef::new(topic, u32::try_from(index).map_err(negative)?, id))
 }
 
-/// A leader epoch from a request, where a negative one means none.
+/// Converts a leader epoch from a request. A negative epoch means that the client doesn't know it.
 pub(super) fn leader_epoch(epoch: i32) -> Option<i32> {
     (epoch >= 0).then_some(epoch)
 }

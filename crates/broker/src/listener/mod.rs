@@ -14,7 +14,7 @@ use tracing::warn;
 /// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The connection limit that the gRPC and Kafka clients share.
+/// Creates the semaphore that limits the total number of gRPC and Kafka client connections.
 pub(crate) fn client_permits(config: &Config) -> Arc<Semaphore> {
     let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     Arc::new(Semaphore::new(limits::connections_max(config, files_max)))

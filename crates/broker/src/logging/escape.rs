@@ -1,4 +1,5 @@
-//! Keeps text from clients, such as a client id, from forging lines or controlling a terminal.
+//! Escapes control characters in log output, so that text from a client, such as its client id,
+//! cannot forge log lines or send commands to a terminal.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -26,7 +27,8 @@ pub fn escape_controls(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// C0 and C1 controls, Unicode's line separators, and the characters that reorder a line.
+/// Whether `c` must be escaped: a C0 or C1 control character, a Unicode line separator, or a
+/// character that changes the text direction.
 fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -19,9 +19,9 @@ pub use escape::escape_controls;
 use tidelog_core::config::{LogConfig, LogFormat, LogLevel};
 use tidelog_core::{LogFilter, WithTopicNames};
 
-/// The default levels of libraries. HTTP/2 logs every frame. openraft logs every message and warns
-/// about each unanswered one, which is thousands of lines a second when a broker with many
-/// partitions is down.
+/// The default log levels for noisy libraries. The HTTP/2 library logs every frame. openraft logs
+/// every message and warns about each unanswered one, which is thousands of lines a second when a
+/// broker with many partitions is down.
 const QUIET: &str =
     "openraft=error,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,sled=warn";
 

@@ -17,7 +17,8 @@ use crate::kafka::{Context, errors};
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-/// The most transfers at a time. Each one briefly stalls its partition's producers.
+/// The maximum number of concurrent leadership transfers. Each transfer briefly stalls the
+/// producers of its partition.
 const CONCURRENT_TRANSFERS_MAX: usize = 8;
 
 pub(in crate::kafka) async fn elect_leaders(
@@ -89,7 +90,9 @@ async fn elect(
     Err(Failure::new(code, message))
 }
 
-/// The client didn't choose the partition's leader, so errors about that leader would mislead it.
+/// Converts the error of a leadership transfer for an `ElectLeaders` response. The client did not
+/// address the partition's current leader, so errors such as `NOT_LEADER_OR_FOLLOWER` would mislead
+/// it. They become `PREFERRED_LEADER_NOT_AVAILABLE`.
 fn transfer_failure(failure: Failure) -> Failure {
     match failure.code {
         code::NOT_LEADER_OR_FOLLOWER | code::LEADER_NOT_AVAILABLE | code::INVALID_REQUEST => {

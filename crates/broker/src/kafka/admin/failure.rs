@@ -1,11 +1,11 @@
-//! The error of one item of an admin request.
+//! The error for one topic, partition or other resource in a Kafka admin request.
 
 use tidelog_core::Error;
 use tidelog_kafka::code;
 
 use crate::kafka::errors;
 
-/// The longest error message. Some quote the request, whose strings can be very long.
+/// The maximum length of an error message. Messages can quote very long strings from the request.
 const MESSAGE_CHARACTERS_MAX: usize = 1_000;
 
 /// A Kafka error code and its message.

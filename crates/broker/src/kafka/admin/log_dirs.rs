@@ -1,4 +1,4 @@
-//! `DescribeLogDirs`. A broker has one directory.
+//! Handles `DescribeLogDirs`. A Tidelog broker has exactly one log directory: its data directory.
 
 use std::collections::BTreeMap;
 

@@ -30,13 +30,15 @@ pub(super) use self::reassignments::{alter_partition_reassignments, list_partiti
 pub(super) use self::records::delete_records;
 pub(super) use self::topics::{create_partitions, create_topics, delete_topics};
 
-/// The timeout of requests that have none. It is below the 30 s that Kafka clients wait by default.
+/// The timeout for admin requests that don't specify one. It is below the 30 s that Kafka clients
+/// wait by default, so the broker responds before the client gives up.
 const TIMEOUT_MS_DEFAULT: i32 = 25_000;
 
 /// Partition numbers by topic name.
 type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
-/// Keeps the first item with each key, in request order, and tells whether the key was repeated.
+/// Removes items with duplicate keys, keeping the first of each in request order. Pairs each kept
+/// item with whether its key occurred more than once.
 fn distinct<T, K: Ord>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
     let mut positions = BTreeMap::new();
     let mut kept: Vec<(T, bool)> = Vec::new();
@@ -50,7 +52,7 @@ fn distinct<T, K: Ord>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
     kept
 }
 
-/// Merges the partitions that a request lists.
+/// Collects a request's partitions by topic, merging entries that name the same topic.
 fn merge(topics: impl IntoIterator<Item = (String, Vec<i32>)>) -> Partitions {
     let mut merged = Partitions::new();
     for (topic, partitions) in topics {
@@ -64,7 +66,7 @@ fn all_partitions(view: &AdminView) -> Partitions {
     view.topics().map(|(name, count)| (name.to_owned(), (0..count as i32).collect())).collect()
 }
 
-/// Converts the replicas that a client assigns to a partition.
+/// Validates the replica list that a client gave for a partition, and converts it to broker ids.
 fn replicas(ids: &[i32]) -> Result<Vec<BrokerId>, Failure> {
     let invalid = |message| Failure::new(code::INVALID_REPLICA_ASSIGNMENT, message);
     if !(1..=REPLICATION_FACTOR_MAX as usize).contains(&ids.len()) {

@@ -14,7 +14,7 @@ use crate::kafka::Context;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// An offset or a time that is not known.
+/// The value that Kafka's protocol uses for an unknown offset or timestamp.
 const UNKNOWN: i64 = -1;
 
 pub(in crate::kafka) async fn describe_quorum(
@@ -66,8 +66,9 @@ fn partition(quorum: &QuorumInfo) -> PartitionDataResult {
     }
 }
 
-/// The leader pushes entries, and sends nothing while the Raft group is idle, so there are no fetch
-/// times. A live member that has the whole log is reported as caught up now.
+/// Describes one replica of the metadata Raft group. Unlike in KRaft, followers don't fetch: the
+/// leader pushes entries, and sends nothing while idle. There are thus no fetch times to report,
+/// and a live replica that has the whole log is reported as caught up at the current time.
 fn replica_state(quorum: &QuorumInfo, replica: &ReplicaRaft) -> ReplicaState {
     let is_caught_up = replica.alive && replica.lag_entries == Some(0);
     let time = if is_caught_up { quorum.at.0 } else { UNKNOWN };

@@ -73,7 +73,8 @@ async fn reassign_topic(
     for chunk in moves.chunks(ADMIN_PARTITIONS_MAX) {
         let together = move_partitions(session, admin, chunk).await;
         for item in chunk {
-            // The moves of one call fail together, but Kafka reports each partition separately.
+            // A batch of moves fails as a whole, but Kafka reports a result per partition. After a
+            // failure, retry each move on its own to get its individual result.
             let result = match together {
                 Err(_) if chunk.len() > 1 => {
                     move_partitions(session, admin, std::slice::from_ref(item)).await

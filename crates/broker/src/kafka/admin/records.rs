@@ -15,10 +15,10 @@ use tidelog_proto::v1::{TrimPartitionsItem, TrimPartitionsRequest};
 
 use crate::kafka::{Context, errors};
 
-/// The offset that stands for the high watermark.
+/// The offset that a request sends to delete all records up to the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-/// The new log start, or an error code.
+/// The result for one partition: its new log start offset, or a Kafka error code.
 type Outcome = Result<i64, i16>;
 
 pub(in crate::kafka) async fn delete_records(
@@ -45,7 +45,7 @@ pub(in crate::kafka) async fn delete_records(
     DeleteRecordsResponse { topics, ..Default::default() }
 }
 
-/// As in Kafka, the records of a topic that is only compacted cannot be deleted.
+/// As in Kafka, rejects deleting records from a topic whose `cleanup.policy` is only `compact`.
 fn check_topic(view: &AdminView, name: &str) -> Result<(), i16> {
     let configs = view.configs(Some(name)).map_err(|error| errors::code(&error))?;
     match configs.iter().any(|it| it.spec.name() == "cleanup.policy" && it.value() == "compact") {

@@ -23,7 +23,7 @@ use super::failure::{Failure, fields};
 use super::{distinct, replicas};
 use crate::kafka::Context;
 
-/// The partition count or replication factor that selects the default.
+/// The value that a request sends to get the default partition count or replication factor.
 const DEFAULT: i32 = -1;
 
 pub(in crate::kafka) async fn create_topics(
@@ -141,8 +141,8 @@ async fn add_partitions(admin: &Admin, topic: &CreatePartitionsTopic) -> Result<
     Ok(admin.add_partitions(&topic.name, partitions, assignments).await?)
 }
 
-/// Lets a client produce as soon as it has the response. The partitions exist with or without a
-/// leader, so a timeout is not an error.
+/// Waits for the new partitions to elect leaders, so that the client can produce as soon as it has
+/// the response. The partitions exist with or without a leader, so a timeout is not an error.
 async fn wait_for_leaders(admin: &Admin, topics: &[String]) {
     if let Err(err) = admin.wait_for_leaders(topics).await {
         debug!(%err, "responding before all new partitions have a leader");
@@ -154,7 +154,7 @@ pub(in crate::kafka) async fn delete_topics(
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let admin = cx.session.admin(request.timeout_ms);
-    // Versions below 6 have only names.
+    // Before version 6, the request lists topics only by name, in `topic_names`.
     let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
     let topics = request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name));
     let mut responses = Vec::new();
@@ -172,7 +172,7 @@ pub(in crate::kafka) async fn delete_topics(
     DeleteTopicsResponse { responses, ..Default::default() }
 }
 
-/// Deletes a topic by name or by id, and fills in the other of the two.
+/// Deletes a topic by name or by id. Fills in the missing name or id in `topic`, for the response.
 async fn delete_topic(admin: &Admin, topic: &mut DeleteTopicState) -> Result<(), Failure> {
     match (&topic.name, topic.topic_id.0) {
         (Some(name), 0) => topic.topic_id = Uuid(admin.delete_topic(name).await?.0),

@@ -44,7 +44,8 @@ pub(in crate::kafka) async fn list_groups(
     ListGroupsResponse { groups: groups.collect(), ..Default::default() }
 }
 
-/// A set of names that ignores case. An empty filter selects every name.
+/// A filter of a `ListGroups` request: a set of names that ignores case. An empty filter matches
+/// every name.
 struct Filter(BTreeSet<String>);
 
 impl Filter {
@@ -85,8 +86,8 @@ pub(in crate::kafka) async fn describe_groups(
     DescribeGroupsResponse { groups, ..Default::default() }
 }
 
-/// Describes any group as a classic one. Kafka would hide a server-assigned group from tools that
-/// know only this API.
+/// Describes a group for `DescribeGroups`, as if it used the classic protocol. Kafka hides groups
+/// with server-side assignment (KIP-848) from this API, but Tidelog shows them, for older tools.
 fn classic_group(group: GroupDescription, with_operations: bool) -> classic::DescribedGroup {
     let state = match group.summary.state {
         GroupState::Reconciling => GroupState::CompletingRebalance,
@@ -122,7 +123,8 @@ pub(in crate::kafka) async fn consumer_group_describe(
                 groups.push(consumer_group(group, request.include_authorized_operations));
                 continue;
             }
-            // This code makes an admin client fall back to DescribeGroups.
+            // `GROUP_ID_NOT_FOUND` makes an admin client retry with `DescribeGroups`, which can
+            // describe a classic group.
             Ok(_) => (code::GROUP_ID_NOT_FOUND, format!("group {group_id} is a classic group")),
             Err(error) => (error_code(&error), error.message),
         };
@@ -142,7 +144,8 @@ fn consumer_group(group: GroupDescription, with_operations: bool) -> consumer::D
         group_id: group.summary.id.to_string(),
         group_state: state_name(group.summary.state).to_owned(),
         group_epoch: group.epoch,
-        // The command that changes a group also computes its assignment.
+        // The assignment never lags behind the group epoch, because the coordinator computes it in
+        // the same step that changes the group.
         assignment_epoch: group.epoch,
         assignor_name: group.protocol,
         members: group.members.into_iter().map(consumer_member).collect(),

@@ -26,7 +26,7 @@ pub(in crate::kafka) async fn join_group(
         client: client(cx),
         can_retry_with_id: cx.version >= 4,
         session_timeout,
-        // Version 0 has no rebalance timeout.
+        // Version 0 of `JoinGroup` has no rebalance timeout, so use the session timeout.
         rebalance_timeout: millis(request.rebalance_timeout_ms).unwrap_or(session_timeout),
         protocol_type: request.protocol_type,
         protocols: request.protocols.into_iter().map(|it| (it.name, it.metadata)).collect(),
@@ -36,7 +36,7 @@ pub(in crate::kafka) async fn join_group(
         Ok(JoinOutcome::Joined(generation)) => return joined(generation, cx.version),
         Ok(JoinOutcome::MemberIdRequired(id)) => (code::MEMBER_ID_REQUIRED, id.to_string()),
         Err(error) => {
-            // The response has no field for the message.
+            // Log the error message, because a `JoinGroup` response has no field for it.
             debug!(client_id = cx.client_id.as_str(), err = error.message, "JoinGroup failed");
             (error_code(&error), request.member_id)
         }
@@ -49,8 +49,9 @@ pub(in crate::kafka) async fn join_group(
 fn joined(mut generation: Generation, version: i16) -> JoinGroupResponse {
     let skip_assignment = generation.replaced_leader.is_some();
     if let Some(replaced) = generation.replaced_leader.filter(|_| version < 9) {
-        // An older client cannot be told to skip the assignment (KIP-814), so let it believe that
-        // its predecessor still leads.
+        // A static member has restarted and replaced the group leader. Before version 9, it cannot
+        // be told to skip computing an assignment (KIP-814), so report its old member id as the
+        // leader. It then acts as a follower.
         generation.leader = replaced;
         generation.members.clear();
     }
@@ -123,7 +124,7 @@ pub(in crate::kafka) async fn leave_group(
             return LeaveGroupResponse { error_code: error_code(&error), ..Default::default() };
         }
     };
-    // Before version 3, the response has only the top-level code.
+    // Before version 3, only one member leaves per request, and its result is the top-level code.
     let error_code = results.first().filter(|_| cx.version <= 2).map_or(code::NONE, result_code);
     let members = leaving.into_iter().zip(&results).map(|(member, result)| MemberResponse {
         member_id: member.member_id,

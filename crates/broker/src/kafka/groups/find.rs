@@ -7,9 +7,9 @@ use tidelog_kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use super::{distinct, error_code};
 use crate::kafka::Context;
 
-/// The key type of a consumer group.
+/// The `key_type` with which a `FindCoordinator` request asks for a group coordinator.
 const GROUP: i8 = 0;
-/// The key type of a transactional id.
+/// The `key_type` with which a `FindCoordinator` request asks for a transaction coordinator.
 const TRANSACTION: i8 = 1;
 
 const NO_TRANSACTIONS: &str = "Tidelog does not support transactions: unset transactional.id";
@@ -21,7 +21,8 @@ pub(in crate::kafka) async fn find_coordinator(
     let keys = if cx.version >= 4 { distinct(request.coordinator_keys) } else { vec![request.key] };
     let mut coordinators = match request.key_type {
         GROUP => find_groups(cx, keys).await,
-        // librdkafka, which sends an old version, retries forever on any other code.
+        // Transactions are not supported. librdkafka, which sends a version below 4, gives up only
+        // on this authorization error and retries forever on any other code.
         TRANSACTION if cx.version < 4 => {
             reject(keys, code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
         }
@@ -58,7 +59,8 @@ async fn find_groups(cx: &Context, groups: Vec<String>) -> Vec<Coordinator> {
             ..Default::default()
         },
         Err(error) => match error_code(&error) {
-            // The only transient error that clients expect from this API.
+            // `COORDINATOR_NOT_AVAILABLE` is the only transient error that clients expect from
+            // `FindCoordinator`.
             code::NOT_COORDINATOR | code::COORDINATOR_LOAD_IN_PROGRESS => {
                 failed(key, code::COORDINATOR_NOT_AVAILABLE, error.message)
             }

@@ -29,7 +29,7 @@ fn error_code(error: &Error) -> i16 {
     wire_code(error.error_code().unwrap_or(ErrorCode::UnknownServerError))
 }
 
-/// The code for the result of a call that returns nothing else.
+/// The Kafka error code for the result of a group call that returns no value: `NONE` on success.
 fn result_code(result: &Result<(), Error>) -> i16 {
     result.as_ref().map_or_else(error_code, |()| code::NONE)
 }
@@ -59,7 +59,8 @@ fn member<'a>(id: &'a str, instance: Option<&'a String>) -> MemberRef<'a> {
     MemberRef { id, instance: instance.map(String::as_str) }
 }
 
-/// Drops repeated group ids. A short request could otherwise ask for a huge response.
+/// Drops repeated group ids. Otherwise a small request could cause a huge response by naming a
+/// large group many times.
 fn distinct(mut ids: Vec<String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     ids.retain(|id| seen.insert(id.clone()));

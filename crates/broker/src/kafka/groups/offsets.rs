@@ -129,7 +129,7 @@ async fn fetch_group(
         Err(error) => {
             group.error_code = error_code(&error);
             if cx.version < 2 {
-                // Version 1 has no top-level error code.
+                // Version 1 has no top-level error code, so report the error on each partition.
                 group.topics = fetched(requested.unwrap_or_default(), |()| Err(group.error_code));
             }
         }
@@ -161,7 +161,8 @@ fn fetched<T>(
     topics.collect()
 }
 
-/// Converts a topic to its form before version 8, which has the same fields.
+/// Converts a topic of an `OffsetFetch` response to the struct that versions below 8 use. Both
+/// structs have the same fields.
 fn to_single_group(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|it| OffsetFetchResponsePartition {
         partition_index: it.partition_index,
@@ -173,7 +174,8 @@ fn to_single_group(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic
     OffsetFetchResponseTopic { name: topic.name, partitions: partitions.collect() }
 }
 
-/// Drops repeated partitions. Each would add up to 4 KiB of metadata to the response.
+/// Drops repeated partitions from a request. Each repeat would add up to 4 KiB of offset metadata
+/// to the response.
 fn distinct(topics: impl Iterator<Item = (String, Vec<i32>)>) -> ByTopic<()> {
     let mut seen: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     let topics = topics.map(|(name, numbers)| {

@@ -38,7 +38,7 @@ struct Edit<'a> {
     value: Option<&'a str>,
 }
 
-/// What happens to the overrides that a request doesn't name.
+/// Whether a request keeps or removes the existing config overrides that it doesn't mention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unnamed {
     Keep,
@@ -121,7 +121,8 @@ async fn alter(
     Ok(admin.change_configs(resource.topic(), &edit).await?)
 }
 
-/// Converts the edits of a resource to changes of topic configs, or of their defaults.
+/// Converts the edits that a request makes to one resource into changes to a topic's configs, or to
+/// the cluster-wide defaults for topics.
 fn changes(
     resource: Resource<'_>,
     current: &[ScopedConfig],
@@ -140,7 +141,8 @@ fn changes(
             // As in Kafka, deleting a config that doesn't exist succeeds. MirrorMaker deletes every
             // config that the source topic doesn't set, whatever the source's version.
             _ if edit.operation == DELETE => {}
-            // The metadata rejects the name, and lists the valid ones.
+            // The config name is unknown. Pass it on alone, so that the metadata state machine
+            // rejects it with an error that lists the valid names.
             (Some(name), None) => return Ok(vec![(name.to_owned(), Some(String::new()))]),
             (None, _) if THROTTLE_RATES.contains(&edit.name) => {}
             (None, _) => return Err(read_only(edit.name)),
@@ -154,7 +156,7 @@ fn changes(
     Ok(changes)
 }
 
-/// Whether a Kafka client sees the config as an override of this resource.
+/// Whether a Kafka client sees the config as explicitly set on `resource`, rather than inherited.
 fn is_set_on(resource: Resource<'_>, config: &ScopedConfig) -> bool {
     match resource {
         Resource::Topic(_) => config.topic.is_some(),
@@ -165,7 +167,7 @@ fn is_set_on(resource: Resource<'_>, config: &ScopedConfig) -> bool {
     }
 }
 
-/// The value after an edit, or `None` if the edit removes the override.
+/// Returns the config's value after `edit`, or `None` if the edit deletes the override.
 fn new_value(config: &ScopedConfig, edit: &Edit<'_>) -> Result<Option<String>, Error> {
     let Edit { name, operation, value } = *edit;
     let (current, is_list) = (config.value(), config.spec.value_type() == ConfigType::List);

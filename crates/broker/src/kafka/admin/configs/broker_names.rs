@@ -1,6 +1,7 @@
 //! The names that Kafka gives the defaults of topic configs at the broker level.
 
-/// Pairs of a topic config and its broker config. The other topic configs have none.
+/// Pairs of a topic config and the broker config that holds its default in Kafka. Topic configs
+/// that are not listed have no such broker config.
 const NAMES: &[(&str, &str)] = &[
     ("cleanup.policy", "log.cleanup.policy"),
     ("compression.gzip.level", "compression.gzip.level"),
@@ -40,7 +41,7 @@ pub(super) fn broker_name(topic_name: &str) -> Option<&'static str> {
     NAMES.iter().find(|names| names.0 == topic_name).map(|names| names.1)
 }
 
-/// The topic config whose default a broker config holds.
+/// Returns the topic config for which the broker config `broker_name` sets the default.
 pub(super) fn topic_name(broker_name: &str) -> Option<&'static str> {
     NAMES.iter().find(|names| names.1 == broker_name).map(|names| names.0)
 }

@@ -52,7 +52,8 @@ fn describe(view: &AdminView, requested: &DescribeConfigsResource) -> Result<Vec
     let configs = view.configs(resource.topic())?;
     let mut entries: Vec<_> = match resource {
         Resource::Topic(_) => configs.iter().map(|it| entry(it.spec.name(), it)).collect(),
-        // As in Kafka, the default broker has only the configs that were set on it.
+        // A broker resource with an empty name stands for the cluster-wide defaults. As in Kafka,
+        // list only the defaults that were explicitly set.
         Resource::DefaultBroker => {
             configs.iter().filter(|it| it.cluster.is_some()).filter_map(broker_entry).collect()
         }

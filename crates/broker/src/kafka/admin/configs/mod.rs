@@ -22,7 +22,7 @@ pub(in crate::kafka) use self::describe::describe_configs;
 pub(super) use self::spelling::normalize;
 use super::failure::Failure;
 
-/// Kafka's ids for the sources of a value.
+/// Kafka's `ConfigSource` ids, which tell a client where a config's value was set.
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 const STATIC_BROKER_CONFIG: i8 = 4;
@@ -43,7 +43,8 @@ impl<'a> Resource<'a> {
         match (resource_type, name) {
             (TOPIC, _) => Ok(Self::Topic(name)),
             (BROKER, "") => Ok(Self::DefaultBroker),
-            // Accept one spelling of each id, so that a request cannot repeat a broker.
+            // Accept only the canonical spelling of a broker id ("1", not "01"), so that a request
+            // cannot name the same broker twice without being detected.
             (BROKER, _) => match name.parse::<u32>() {
                 Ok(id) if id.to_string() == name => Ok(Self::Broker(BrokerId(id))),
                 _ => Err(Failure::invalid_request(format!("{name:?} is not a broker id"))),

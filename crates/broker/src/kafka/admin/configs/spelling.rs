@@ -1,11 +1,12 @@
-//! Converts the spellings that Kafka accepts for a config value to the one that the metadata does.
+//! Normalizes config values: Kafka accepts several spellings of a value, but Tidelog's metadata
+//! state machine accepts only one.
 
 use std::collections::BTreeSet;
 
 use tidelog_core::admin::{ConfigSpec, ConfigType};
 
-/// Normalizes the value of a topic config. An invalid value stays invalid, for the metadata to
-/// reject.
+/// Normalizes the spelling of a topic config's value. An invalid value stays invalid, and the
+/// metadata state machine rejects it later.
 pub(in crate::kafka::admin) fn normalize(name: &str, value: &str) -> String {
     let value = value.trim();
     match ConfigSpec::find(name).map(ConfigSpec::value_type) {
@@ -29,7 +30,8 @@ pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
 
 /// Joins items into a list, without repeating any.
 pub(super) fn join<'a>(items: impl Iterator<Item = &'a str>) -> String {
-    // No valid list is this long, so stop before the set of items grows with the request.
+    // Limit the number of items, so that a huge request cannot make `seen` use unbounded memory. No
+    // valid list is this long.
     const ITEMS_MAX: usize = i16::MAX as usize;
     let mut seen = BTreeSet::new();
     items.filter(|item| seen.insert(*item)).take(ITEMS_MAX).collect::<Vec<_>>().join(",")
