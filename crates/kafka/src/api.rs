@@ -68,7 +68,8 @@ macro_rules! apis {
             }
         }
 
-        /// The body of any request. It is exhaustive, so that a new API cannot lack its handler.
+        /// The body of any request. The enum is exhaustive, so adding an API without a handler
+        /// fails to compile.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[allow(missing_docs, reason = "the variants have Kafka's names")]
         pub enum Request {
@@ -101,7 +102,7 @@ macro_rules! apis {
     };
 }
 
-/// The first flexible version of an API that has none.
+/// Used as the first flexible version (KIP-482) of an API that has no flexible versions.
 const NEVER: i16 = i16::MAX;
 
 apis! {

@@ -1,4 +1,5 @@
-//! Reads the primitive values of a frame, and bounds what they can make the reader allocate.
+//! Reads the primitive values of a Kafka frame, and limits how much memory a frame can make the
+//! decoder allocate.
 
 use bytes::{Buf, Bytes};
 
@@ -46,16 +47,17 @@ pub enum DecodeError {
     Varint,
 }
 
-/// The size of a length prefix in the versions that are not flexible.
+/// The size of a length prefix in API versions that are not flexible (KIP-482). Flexible versions
+/// use a varint instead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Prefix {
     /// Strings have an `i16`.
     Short,
-    /// Bytes and arrays have an `i32`.
+    /// An `i32` prefix, used for byte strings and arrays.
     Long,
 }
 
-/// A cursor in a frame.
+/// Reads values from a Kafka frame, front to back.
 #[derive(Debug)]
 pub struct Decoder {
     bytes: Bytes,
@@ -125,8 +127,8 @@ impl Decoder {
         Ok(text)
     }
 
-    /// Checks an array's count before anything is allocated for it. Every element has at least one
-    /// byte.
+    /// Checks the element count that an array claims, before any memory is allocated for it. Every
+    /// element takes at least one byte, so the count cannot exceed the bytes left in the frame.
     pub(crate) fn admit_elements(&mut self, count: usize) -> Result<(), DecodeError> {
         let left = self.bytes.len();
         if count > left {

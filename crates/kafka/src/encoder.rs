@@ -7,8 +7,8 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::decoder::Prefix;
 
-/// Bytes of at least this size are shared. Copying smaller ones is cheaper than giving each its own
-/// slice in a vectored write.
+/// Byte strings of at least this size are added to the frame by reference, without a copy. Copying
+/// smaller ones is cheaper than giving each its own slice in a vectored write.
 const SHARED_BYTES_MIN: usize = 1024;
 
 /// An encoded frame with its size prefix. Send it with a vectored write.
@@ -61,7 +61,8 @@ impl Buf for Frame {
 #[derive(Debug, Default)]
 pub struct Encoder {
     frame: Frame,
-    /// The bytes since the last shared chunk.
+    /// The buffer for small values. It holds the bytes written since the last chunk was added to
+    /// `frame`.
     open: BytesMut,
     pub(crate) version: i16,
     pub(crate) is_flexible: bool,

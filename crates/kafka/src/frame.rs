@@ -13,7 +13,7 @@ use crate::{ApiKey, Call, Message, Request};
 pub struct Header {
     /// The version of the API.
     pub version: i16,
-    /// The number that the response repeats.
+    /// The id that the broker copies into the response, so the client can match it to the request.
     pub correlation_id: i32,
     /// The name that the client gives itself. Null is read as empty.
     pub client_id: String,
@@ -48,7 +48,8 @@ pub enum RequestError {
         api: ApiKey,
         /// The requested version.
         version: i16,
-        /// The request's correlation id, because `ApiVersions` gets a response even so.
+        /// The request's correlation id. It is needed because the broker responds to `ApiVersions`
+        /// even if the version is unsupported.
         correlation_id: i32,
     },
     /// The body is malformed.
@@ -76,7 +77,8 @@ pub fn decode_request(frame: Bytes) -> Result<Decoded, RequestError> {
     if !api.versions().contains(&version) {
         return Err(RequestError::UnsupportedVersion { api, version, correlation_id });
     }
-    // The client id keeps its old encoding in flexible versions.
+    // The client id has an `i16` length prefix even in flexible versions, so read it before
+    // switching the decoder to the request's version.
     let client_id = Option::<String>::read(&mut from)?.unwrap_or_default();
     (from.version, from.is_flexible) = (version, api.is_flexible(version));
     from.tagged_fields(&mut |_, _| Ok(()))?;
@@ -131,7 +133,8 @@ pub fn decode_response<M: Message>(version: i16, frame: Bytes) -> Result<(i32, M
     Ok((correlation_id, M::read(&mut from)?))
 }
 
-/// A client must be able to read an `ApiVersions` header before it knows the version (KIP-511).
+/// Whether the API's response header has tagged fields in flexible versions. That of `ApiVersions`
+/// never does, because a client must read it before it knows the broker's versions (KIP-511).
 fn has_header_tags(api: ApiKey) -> bool {
     api != ApiKey::ApiVersions
 }

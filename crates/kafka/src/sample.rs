@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{Records, Uuid};
 
-/// Makes values that differ from each other, so that a test notices two fields that change places.
+/// Generates a distinct value for each field, so that a test notices if two fields are swapped.
 pub(crate) trait Sample {
     fn sample(next: &mut u8) -> Self;
 }

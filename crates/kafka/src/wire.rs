@@ -14,7 +14,7 @@ pub trait Wire: Sized {
     fn write(&self, to: &mut Encoder);
 }
 
-/// A struct that `structs!` declared.
+/// Marks the message structs that the `structs!` macro declares.
 pub trait Struct: Wire {}
 
 /// A UUID, such as a topic id. Zero means none.
@@ -75,7 +75,7 @@ impl Wire for String {
         Option::<Self>::read(from)?.ok_or(DecodeError::Null)
     }
 
-    /// Truncates a string that is too long for its prefix.
+    /// Writes the string, truncated if it is too long for its length prefix.
     fn write(&self, to: &mut Encoder) {
         let ends = (0..=self.len().min(STRING_BYTES_MAX)).rev();
         let text = ends.into_iter().find_map(|end| self.get(..end)).unwrap_or_default();
@@ -154,7 +154,7 @@ impl<T: Wire> Wire for Option<Vec<T>> {
     }
 }
 
-/// A nullable struct starts with -1 for null, or 1 (KIP-893).
+/// A nullable struct starts with a marker byte: -1 for null, or 1 if the struct follows (KIP-893).
 impl<T: Struct> Wire for Option<T> {
     fn read(from: &mut Decoder) -> Result<Self, DecodeError> {
         (i8::read(from)? >= 0).then(|| T::read(from)).transpose()
