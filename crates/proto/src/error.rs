@@ -33,7 +33,8 @@ impl Error {
             retriable: matches!(code.kind(), Kind::Retry | Kind::Redirect),
             leader: None,
             retry_after_ms: 0,
-            // A timeout always has an unknown outcome. For other codes, see `with_maybe_written`.
+            // After a timeout, the request may have taken effect. For other codes, the caller says
+            // so with `with_maybe_written`.
             maybe_written: code == ErrorCode::RequestTimedOut,
         }
     }

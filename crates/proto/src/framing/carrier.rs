@@ -14,7 +14,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use super::LARGE_BYTES;
 use crate::v1;
 
-/// A message on one of the streams that carry record batches.
+/// A protobuf message on a gRPC stream that carries record batches, such as `Produce` or `Fetch`.
 pub trait Carrier: Message + Default + 'static {
     /// Encodes the message into `out`. This must add exactly [`Message::encoded_len`] bytes.
     fn scatter(self, out: &mut Pieces) {
@@ -88,7 +88,8 @@ impl Carrier for v1::ProduceRequest {
     fn scatter(mut self, out: &mut Pieces) {
         let batch = take(&mut self.batch);
         out.fields(&self);
-        // Proto3 omits an empty field, unless it is an element of a repeated field.
+        // Skip an empty batch, because proto3 does not encode an empty field unless it is an
+        // element of a repeated field.
         if !batch.is_empty() {
             out.batch(4, batch);
         }

@@ -31,7 +31,8 @@ pub(super) struct Outgoing<S> {
 
 enum State<S> {
     Open(Pin<Box<S>>),
-    /// The messages have ended. The result is reported after the remaining buffers are sent.
+    /// The message stream has ended with this result, which is reported after the remaining buffers
+    /// have been sent.
     Ending(Result<(), Status>),
     Ended,
 }
