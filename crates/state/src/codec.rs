@@ -115,7 +115,7 @@ impl Writer {
         self.blob(value.as_bytes());
     }
 
-    /// Writes opaque bytes in the layout of a text.
+    /// Writes a byte string in the same layout as text: the length, then the bytes.
     pub(crate) fn blob(&mut self, value: &[u8]) {
         self.length(value.len());
         self.bytes.extend_from_slice(value);

@@ -112,8 +112,8 @@ impl Assignment {
         Self { topics, classes, members: loads }
     }
 
-    /// Step 1: leaves partitions with their owners. Returns the unowned partitions that have a
-    /// subscriber.
+    /// Step 1 of the assignment: leaves partitions with their current owners where possible.
+    /// Returns the remaining partitions of subscribed topics, which still need an owner.
     fn keep(
         &mut self,
         members: &BTreeMap<MemberId, BTreeSet<TopicId>>,
@@ -158,8 +158,9 @@ impl Assignment {
         }
     }
 
-    /// Step 3: moves partitions until none can go to a member with at least two fewer. This
-    /// terminates because each move lowers the sum of the squared loads.
+    /// Step 3: moves partitions until no partition can go to a member that has at least two fewer
+    /// partitions than its owner. This terminates because each move lowers the sum of the squares
+    /// of the members' partition counts.
     fn balance(&mut self) {
         let mut moved = true;
         while moved {

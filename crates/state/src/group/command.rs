@@ -37,7 +37,7 @@ use crate::codec::{Reader, Writer};
 
 const VERSION: u8 = 1;
 
-/// A command to a coordinator.
+/// A command to a group coordinator, which replicates it through its Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Adds a member or updates its subscription. Creates the group if necessary.
@@ -113,7 +113,7 @@ pub enum Command {
         /// The partitions whose offsets to delete.
         partitions: BTreeSet<(TopicId, PartitionId)>,
     },
-    /// Acts for a Kafka client. Needs the feature level `kafka`.
+    /// Applies a Kafka client's request. The cluster must be at feature level `kafka` or higher.
     Kafka {
         /// The group.
         group: GroupName,
@@ -201,7 +201,8 @@ impl Command {
         }
     }
 
-    /// Whether the command only commits offsets, so that no waiting member needs to hear of it.
+    /// Whether the command only commits offsets. Such a command changes no assignment, so members
+    /// that are waiting in a long poll don't need to be woken.
     #[must_use]
     pub const fn is_commit(&self) -> bool {
         matches!(

@@ -53,7 +53,7 @@ pub(super) struct Revocation {
     pub(super) fenced: bool,
 }
 
-/// The most recent seek, kept so that a retry returns the same result.
+/// The group's most recent seek (offset reset), kept so that a retry returns the same result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LastSeek {
     pub(super) token: u128,

@@ -1,4 +1,4 @@
-//! The replicated state of one coordinator.
+//! The replicated state machine of one group coordinator: its consumer groups and their offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,8 @@ pub struct Applied {
 pub struct Machine {
     pub(super) applied: Option<LogPosition>,
     pub(super) groups: BTreeMap<GroupName, Arc<Group>>,
-    /// The highest epoch of any deleted group.
+    /// The highest group epoch of any deleted group. New groups start at this epoch, so that a
+    /// re-created group never reuses the epochs of its predecessor.
     pub(super) retired_epoch: u32,
 }
 

@@ -126,7 +126,8 @@ impl Group {
     pub(super) fn resolve(&mut self, topics: &Topics, now: Timestamp) -> Result<bool, Rejection> {
         let mut resolved = topics.clone();
         resolved.keep_partitions(&self.topics);
-        // Check the merged result: a snapshot that exceeds these limits could not be decoded.
+        // Check the limits on topics and partitions after merging in the earlier partition counts.
+        // A snapshot of a group that exceeds those limits could not be decoded.
         resolved.check()?;
         let mut step = Step::begin(self, now);
         let resolved = step.replace_topics(resolved);

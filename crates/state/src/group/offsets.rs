@@ -23,7 +23,7 @@ pub struct Committed {
     pub leader_epoch: Option<i32>,
     /// Arbitrary text that the client stored with the offset.
     pub metadata: String,
-    /// The append time of the commit's log entry.
+    /// When the offset was committed: the append time of the Raft entry that holds the commit.
     pub time: Timestamp,
 }
 

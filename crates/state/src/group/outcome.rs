@@ -12,6 +12,6 @@ pub enum Outcome {
     Done,
     /// For each offset of a commit, in order: the offset now stored, or why it was rejected.
     Committed(Vec<Result<Committed, Rejection>>),
-    /// For each partition of a seek, in order: the previously committed offset.
+    /// The result of a seek (offset reset): each partition's previous offset, in request order.
     Sought(Vec<Option<Committed>>),
 }

@@ -17,7 +17,7 @@ pub struct Topics {
 }
 
 impl Topics {
-    /// Rejects more topics or partitions than a cluster can have.
+    /// Fails if this lists more topics or partitions than a cluster can have.
     pub(super) fn check(&self) -> Result<(), Rejection> {
         let partitions: u64 = self.known.values().map(|(_, count)| u64::from(*count)).sum();
         let counts = [
@@ -34,7 +34,7 @@ impl Topics {
         }
     }
 
-    /// Adds the topics resolved for a joining member.
+    /// Merges in `newer`, the topics that a joining member's subscription resolved to.
     pub(super) fn merge(&mut self, mut newer: Self) {
         newer.keep_partitions(self);
         self.known.append(&mut newer.known);

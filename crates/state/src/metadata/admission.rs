@@ -55,8 +55,9 @@ impl Machine {
         lags(before).check_change_to(lags(&after)).map_err(invalid_config)
     }
 
-    /// Below the level `kafka`, the state machine calls that level's configs unknown or invalid, as
-    /// older brokers do. Tell the user to finalize the upgrade instead.
+    /// Rejects config changes that need the feature level `kafka` if the cluster is below it, with
+    /// an error that tells the user to finalize the upgrade. The state machine would only report
+    /// them as unknown or invalid, because it must behave exactly like older brokers.
     fn admit_at_level<'a>(
         &self,
         mut changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
@@ -72,7 +73,9 @@ impl Machine {
         self.require(FeatureLevel::KAFKA, &what)
     }
 
-    /// Checks the defaults, and then every topic: a topic may set one lag and inherit the other.
+    /// Checks a change to the cluster-wide topic defaults. Also checks every topic, because a topic
+    /// may set only one of the minimum and maximum compaction lag and inherit a conflicting other
+    /// one.
     fn admit_defaults(&self, changes: &[ConfigChange]) -> Result<(), Rejection> {
         self.admit_at_level(pairs(changes))?;
         let Some(after) = changed(&self.configs, pairs(changes)) else { return Ok(()) };
@@ -119,7 +122,7 @@ impl CompactionLags {
     }
 }
 
-/// The configs after the changes, or `None` if a change is invalid.
+/// Returns a copy of `before` with `changes` applied, or `None` if a change is invalid.
 fn changed<'a>(
     before: &ConfigOverrides,
     changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,

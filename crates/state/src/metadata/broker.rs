@@ -49,7 +49,7 @@ pub struct Address {
     pub port: u16,
 }
 
-/// The description of itself that a broker sends when it registers.
+/// The information that a broker sends about itself when it registers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerSpec {
     /// The broker id.
@@ -73,7 +73,7 @@ impl BrokerSpec {
         levels(self.software.as_ref())
     }
 
-    /// Returns an error message if the description is invalid.
+    /// Returns an error message if this registration is invalid.
     pub(super) fn problem(&self) -> Option<String> {
         let id = self.id;
         if self.addresses.len() > LISTENERS_MAX {

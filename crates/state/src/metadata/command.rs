@@ -207,7 +207,7 @@ pub struct ConfigChange {
     pub value: Option<String>,
 }
 
-/// A report that a node leads a partition.
+/// A report that a node has become the leader of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderReport {
     /// The partition's Raft group.
@@ -543,7 +543,8 @@ pub(super) fn read_registration(reader: &mut Reader<'_>) -> Result<Registration,
         let port = u16::try_from(reader.u32()?).map_err(|_| reader.malformed())?;
         Ok(Address { listener, host, port })
     })?;
-    // If the last address doesn't parse as software, keep it as an address, as older builds do.
+    // A broker's software version is encoded as an extra, last address. If the last address doesn't
+    // parse as a version, keep it as an ordinary address, as older builds do.
     let software = match addresses.last().and_then(Software::from_address) {
         None => None,
         software => {

@@ -39,7 +39,7 @@ pub struct ConfigEntry {
     pub source: ConfigSource,
 }
 
-/// The values of any config in each scope.
+/// One topic config, with the values that are set for it on the topic and for the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScopedConfig {

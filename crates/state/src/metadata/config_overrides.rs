@@ -7,12 +7,12 @@ use tidelog_types::{ErrorCode, FeatureLevel};
 use super::config_key::truncate;
 use super::{ConfigKey, ConfigSpec, ConfigValue, InvalidConfig, Rejection};
 
-/// Which keys and values are valid.
+/// The set of config keys and values to accept, which depends on the cluster's feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Catalog {
-    /// Those of [`ConfigKey`].
+    /// The keys and values that [`ConfigKey`] defines, accepted below the feature level `kafka`.
     Base,
-    /// Those of [`ConfigSpec`], which include the others.
+    /// The keys and values that [`ConfigSpec`] defines, which are a superset of `Base`.
     Kafka,
 }
 
@@ -41,7 +41,7 @@ impl Catalog {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfigOverrides {
     values: BTreeMap<ConfigKey, ConfigValue>,
-    /// The configs that have no [`ConfigKey`], by name.
+    /// The values of the configs added by feature level `kafka`, which have no [`ConfigKey`].
     further: BTreeMap<&'static str, String>,
 }
 

@@ -60,7 +60,8 @@ impl Rule {
         }
     }
 
-    /// Parses a value. Versions and replica lists have no typed form: see [`Rule::canonical`].
+    /// Parses a config value. Kafka versions and replica lists have no `ConfigValue`, so validate
+    /// those with [`Rule::canonical`] instead.
     pub(super) fn parse(self, text: &str) -> Option<ConfigValue> {
         match self {
             Self::Number { min, max, minus_one, .. } => text
@@ -79,7 +80,7 @@ impl Rule {
         }
     }
 
-    /// Validates a value, and returns the spelling that is stored.
+    /// Validates a config value, and returns it in the normalized form that the metadata stores.
     pub(super) fn canonical(self, text: &str) -> Option<String> {
         let is_valid = match self {
             Self::Version { .. } => is_version(text),

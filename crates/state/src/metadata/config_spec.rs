@@ -37,7 +37,7 @@ pub enum ConfigType {
 #[derive(Debug, PartialEq, Eq)]
 pub struct ConfigSpec {
     name: &'static str,
-    /// Set for the configs that lower feature levels have too.
+    /// The config's key, if the config also exists below the feature level `kafka`.
     key: Option<ConfigKey>,
     pub(super) rule: Rule,
     has_effect: bool,

@@ -235,8 +235,8 @@ impl Machine {
         Some(TimestampPolicy::resolve(&self.configs, &self.topics.get(&id)?.configs))
     }
 
-    /// Every config with the values that apply to a scope, sorted by name. `None` if the topic is
-    /// unknown.
+    /// Lists every topic config, sorted by name, with its cluster-wide default and, if `scope` is a
+    /// topic, that topic's override. `None` if the topic is unknown.
     #[must_use]
     pub fn scoped_configs(&self, scope: ConfigScope) -> Option<Vec<ScopedConfig>> {
         let topic = match scope {

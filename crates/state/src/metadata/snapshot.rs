@@ -45,10 +45,12 @@ use crate::codec::{Reader, Writer};
 /// The newest snapshot version that this build reads and writes.
 pub const VERSION: u8 = 5;
 
-/// The version written above the first feature level, unless the configs need a newer one.
+/// The snapshot version written once the cluster is above the first feature level, unless a config
+/// that needs the feature level `kafka` is set.
 const VERSION_OF_BASE_CONFIGS: u8 = 4;
 
-/// The version written at the first feature level, and the lowest for single topics and brokers.
+/// The snapshot version written while the cluster is at the first feature level. It is also the
+/// lowest version used to encode a single topic or broker.
 const VERSION_OF_FIRST_LEVEL: u8 = 3;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
@@ -70,7 +72,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     writer.finish()
 }
 
-/// The oldest version that can hold the state.
+/// The oldest snapshot version that can represent `machine`, so that older builds can read it.
 fn version(machine: &Machine) -> u8 {
     let mut scopes = machine.topics().map(|topic| &topic.configs).chain([&machine.configs]);
     if machine.feature_level == FeatureLevel::FIRST {

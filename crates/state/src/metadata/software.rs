@@ -16,13 +16,15 @@ use tidelog_types::{FeatureLevel, FeatureLevels};
 
 use super::Address;
 
-/// The listener name that marks the entry. No real listener uses it.
+/// The listener name of the fake address that carries a broker's software version. No real listener
+/// uses it.
 const LISTENER: &str = "software";
 
-/// A dummy port, because older builds reject an address with port 0.
+/// The port of the fake address. It is not 0, because older builds reject an address with port 0.
 const PORT: u16 = 1;
 
-/// The maximum length of the version and of the commit, so that both fit in the host field.
+/// The maximum length of the version and of the Git commit, so that both fit in the host field of
+/// the fake address.
 const WORD_BYTES_MAX: usize = 64;
 
 /// The build that a broker runs.

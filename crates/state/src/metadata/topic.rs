@@ -123,7 +123,7 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Whether no leader has reported yet.
+    /// Whether the partition is still being created: no replica has reported being its leader yet.
     #[must_use]
     pub fn is_creating(&self) -> bool {
         self.state == PartitionState::Creating

@@ -22,7 +22,8 @@ pub struct Compaction {
     pub to: Offset,
     /// Below this offset, tombstones are removed too.
     pub tombstones_to: Offset,
-    /// The range whose tombstones are waiting for `delete.retention.ms` to pass.
+    /// The compacted prefix of the log whose tombstones can be removed once `delete.retention.ms`
+    /// has passed.
     pub mature: Option<Mature>,
 }
 
@@ -131,14 +132,15 @@ impl Compaction {
         );
     }
 
-    /// Checks the order of the offsets.
+    /// Checks the invariant `tombstones_to <= mature.offset <= to <= high_watermark`.
     pub(super) fn is_consistent(&self, high_watermark: Offset) -> bool {
         let mature = self.mature.map_or(self.to, |mature| mature.offset);
         [self.tombstones_to, mature, self.to, high_watermark].is_sorted()
     }
 }
 
-/// The offsets that a compaction command requests. Values below the current state have no effect.
+/// The offsets to which a compaction command advances the partition's compaction state. An offset
+/// below the current one has no effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Goal {
     /// Compact up to this offset, or up to the high watermark if that is lower.

@@ -44,7 +44,7 @@ impl Epochs {
         Some(self.starts[after.checked_sub(1)?].0)
     }
 
-    /// The latest epoch up to `term`, and its end offset.
+    /// Returns the latest leader epoch that is not above `term`, and the offset at which it ends.
     pub(super) fn end_of(&self, term: Term, high_watermark: Offset) -> Option<(Term, Offset)> {
         let after = self.starts.partition_point(|(epoch, _)| *epoch <= term);
         let found = self.starts[after.checked_sub(1)?].0;

@@ -10,7 +10,8 @@ use super::producers::{BatchId, sequence_after};
 /// One producer's batches in flight, oldest first. Never empty.
 type Waiting = VecDeque<(Ticket, BatchId)>;
 
-/// The batches in flight for each producer. They take precedence over the applied producer table.
+/// Each producer's batches that are accepted but not yet applied. Sequence checks look here first,
+/// because these batches are newer than the producer state in the state machine.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Overlay {
     producers: BTreeMap<ProducerId, Waiting>,

@@ -13,8 +13,8 @@ pub const BATCHES_REMEMBERED: usize = 5;
 /// snapshot size.
 pub const PRODUCERS_MAX: u32 = 10_000;
 
-/// A producer expires after 24 hours without a write, measured in append time, unless the table is
-/// nearly empty.
+/// A partition forgets a producer after 24 hours without a write, measured in append time, unless
+/// the partition's producer table is nearly empty.
 pub const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// Producers expire only while the table is more than one part in this many full. Some Kafka clients

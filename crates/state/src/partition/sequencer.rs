@@ -183,7 +183,8 @@ impl Sequencer {
     pub fn settled(&mut self, ordinal: u64, settlement: Settlement) -> Vec<BatchResult> {
         match self.in_flight.get_mut(&ordinal).filter(|entry| entry.settlement.is_none()) {
             Some(entry) => entry.settlement = Some(settlement.clone()),
-            // Ending the sequencer has already produced results for all entries in flight.
+            // Ignore a late result. When the sequencer ended, it already returned results for all
+            // entries in flight.
             None if self.state == State::Ended => return Vec::new(),
             None => panic!("entry {ordinal} is settled twice or was never sealed"),
         }
@@ -249,7 +250,8 @@ impl Sequencer {
         self.guard.admit(now, earlier)
     }
 
-    /// Checks a batch's sequence against the applied state and the batches in flight.
+    /// Checks a batch's producer epoch and sequence number against the producer's earlier batches,
+    /// both applied and in flight.
     fn check(&self, batch_id: &BatchId, now: Timestamp) -> Result<(), Decision> {
         let applied = self.producers.find(batch_id.producer);
         let newest = self.expected(batch_id.producer);

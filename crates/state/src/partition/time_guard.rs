@@ -45,7 +45,8 @@ impl TimeGuard {
         if self.reference == NONE {
             self.reference = earlier;
         }
-        // An empty partition has no reference time, but also no records to lose.
+        // There is no trusted time to compare with if the partition is empty. Accept any time then,
+        // because retention has no records to delete.
         let is_empty = self.reference == NONE;
         let ahead_ms = now.0.saturating_sub(self.reference.0);
         if is_empty || ahead_ms <= CLOCK_STEP_MS_MAX {

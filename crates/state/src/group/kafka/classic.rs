@@ -12,7 +12,7 @@ use crate::group::{MEMBERS_MAX, Rejection};
 /// The highest generation. Kafka's protocol has a signed 32-bit field for it.
 pub(super) const GENERATION_MAX: u32 = i32::MAX as u32;
 
-/// How far a classic group is in its rebalance.
+/// The phase of a rebalance in a group that uses Kafka's classic protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Phase {
@@ -65,9 +65,9 @@ impl ClassicSettings {
 pub struct ClassicMember {
     /// The settings of its latest join.
     pub settings: ClassicSettings,
-    /// The opaque assignment that the group's leader last gave it.
+    /// The opaque assignment that the group's leader last computed for this member.
     pub assignment: Bytes,
-    /// Whether it has joined the rebalance that is being prepared.
+    /// Whether the member has sent JoinGroup for the rebalance that is being prepared.
     pub has_joined: bool,
 }
 
@@ -96,7 +96,7 @@ impl ClassicGroup {
         self.phase
     }
 
-    /// The generation, which increases whenever a rebalance stops waiting for members.
+    /// The group's generation id, which increases each time the join phase of a rebalance ends.
     #[must_use]
     pub const fn generation(&self) -> u32 {
         self.generation
@@ -108,7 +108,8 @@ impl ClassicGroup {
         &self.protocol_type
     }
 
-    /// The protocol of the current generation. `None` if that generation began without members.
+    /// The protocol (for consumers, the assignor) chosen for the current generation. `None` if that
+    /// generation began without members.
     #[must_use]
     pub fn protocol(&self) -> Option<&str> {
         self.protocol.as_deref()

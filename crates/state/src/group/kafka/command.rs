@@ -1,4 +1,4 @@
-//! The commands that requests of Kafka clients turn into.
+//! The coordinator commands that implement the group requests of Kafka clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +16,19 @@ pub enum KafkaCommand {
     ClassicJoin {
         /// The member.
         member: MemberId,
-        /// Whether the leader has just issued the member id. Any other id must be in the group.
+        /// Whether the coordinator has just generated the member id for this join. If not, the
+        /// member must already be in the group.
         is_new: bool,
         /// The kind of group, such as `consumer` or `connect`.
         protocol_type: String,
         /// The member's settings.
         settings: ClassicSettings,
     },
-    /// Stops waiting for classic members to join, and removes the dynamic members that have not.
+    /// Ends the join phase of a classic rebalance. Members that have not rejoined are removed,
+    /// unless they are static.
     CompleteJoin {
-        /// The generation that the rebalance ends. In any other, the command has no effect.
+        /// The generation that this rebalance replaces. If the group is in any other generation,
+        /// the command has no effect.
         generation: u32,
     },
     /// Stores the assignment that the leader of a classic group computed.
@@ -67,7 +70,7 @@ pub enum KafkaCommand {
         /// The classic generation or the member epoch, as the client sent it. `None` is allowed
         /// only while the group has no members, and creates the group if necessary.
         generation: Option<u32>,
-        /// The offsets. The last one of a partition wins.
+        /// The offsets to commit. If a partition is listed more than once, its last entry wins.
         offsets: Vec<OffsetChange>,
     },
     /// Drops the group if it has neither members nor offsets.

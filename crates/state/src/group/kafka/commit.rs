@@ -41,7 +41,8 @@ impl Group {
         if let Some(classic) = self.classic() {
             classic.identify(id.as_str(), instance)?;
             classic.check_generation(generation)?;
-            // While the rebalance is only being prepared, members commit what they give up.
+            // Reject commits only while the group waits for its new assignment. In the earlier
+            // `Preparing` phase, members still commit offsets for the partitions they give up.
             if classic.phase == Phase::Completing {
                 let message = "the member has not received its assignment yet";
                 return Err(Rejection::new(ErrorCode::RebalanceInProgress, message));
@@ -51,7 +52,8 @@ impl Group {
         let is_running = self.kafka_consumer(id.as_str()).is_some_and(|it| !it.is_suspended);
         let member = self.members.get(id).filter(|_| is_running);
         let member = member.ok_or_else(|| unknown_member(id.as_str()))?;
-        // A Kafka consumer's epoch is ours plus one, because 0 means "join" in its protocol.
+        // The member epoch that a Kafka consumer sees is the stored epoch plus one, because KIP-848
+        // reserves epoch 0 for joining.
         let epoch = generation.and_then(|epoch| epoch.checked_sub(1));
         if epoch.is_some_and(|epoch| offsets.iter().all(|it| may_commit(member, epoch, it))) {
             return Ok(());
@@ -77,15 +79,17 @@ impl Group {
     }
 }
 
-/// A member's epoch rises before the member hears of it. An older epoch is therefore accepted if
-/// the member has owned the partition ever since (KIP-1251).
+/// Whether a member that sent `epoch` may commit this offset. The coordinator raises a member's
+/// epoch before the member learns of it, so an older epoch is accepted if the member has owned the
+/// partition since that epoch (KIP-1251).
 fn may_commit(member: &Member, epoch: u32, change: &OffsetChange) -> bool {
     let oldest = member.holdings.get(&change.key()).map_or(member.epoch, |held| held.granted);
     (oldest..=member.epoch).contains(&epoch)
 }
 
 impl OffsetChange {
-    /// Kafka stores a negative offset, which its clients then read as "no committed offset".
+    /// Whether this commit deletes the committed offset, which a negative offset does. Kafka would
+    /// store the negative offset, and its clients would read it as "no committed offset".
     const fn is_deletion(&self) -> bool {
         self.offset.to_wire() < 0
     }

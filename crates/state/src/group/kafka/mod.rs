@@ -43,7 +43,8 @@ pub(super) enum Protocol {
     Native,
     /// The coordinator assigns partitions. The map has those members that are Kafka consumers.
     Consumer(BTreeMap<MemberId, KafkaConsumer>),
-    /// The members assign partitions. The group has no native members.
+    /// The group uses Kafka's classic protocol, in which the members assign the partitions. It
+    /// cannot also have members that use Tidelog's own API.
     Classic(ClassicGroup),
 }
 
@@ -63,7 +64,8 @@ impl Group {
         self.members.len() + self.classic().map_or(0, |classic| classic.members.len())
     }
 
-    /// Whether the coordinator assigns the partitions, or did so for the last Kafka members.
+    /// Whether the coordinator, rather than a member, assigns the group's partitions. An empty
+    /// group counts if its last members were KIP-848 consumers.
     #[must_use]
     pub fn is_server_assigned(&self) -> bool {
         !self.members.is_empty() || matches!(self.protocol, Protocol::Consumer(_))
@@ -76,7 +78,8 @@ impl Group {
         self.member_count() == 0 && self.offsets.is_empty()
     }
 
-    /// Checks that a member whose partitions the coordinator assigns may join.
+    /// Checks that the group can accept a member that uses server-side assignment. Such members
+    /// cannot share a group with members that use Kafka's classic protocol.
     ///
     /// # Errors
     /// `INCONSISTENT_GROUP_PROTOCOL` if the group has classic members.
@@ -89,7 +92,8 @@ impl Group {
         Err(Rejection::new(ErrorCode::InconsistentGroupProtocol, message))
     }
 
-    /// Checks that no classic member would miss a reset of the group's offsets.
+    /// Checks that the group's offsets can be reset. They cannot while it has classic members,
+    /// because that protocol has no way to tell them about the reset.
     ///
     /// # Errors
     /// `NON_EMPTY_GROUP` if the group has classic members.
@@ -151,7 +155,8 @@ impl Group {
     }
 }
 
-/// The error for a seek that a Kafka consumer would not notice.
+/// The error for resetting offsets while Kafka consumers are running, which would not notice the
+/// reset.
 pub(super) fn kafka_members_running() -> Rejection {
     let message = "cannot reset offsets while Kafka consumers of the group are running: stop them \
                    first";

@@ -118,8 +118,9 @@ impl ClassicGroup {
         Ok(true)
     }
 
-    /// Whether the member only missed the response to its last join. The leader of a stable group
-    /// is the exception: it rejoins to start a rebalance, for example when a topic has grown.
+    /// Whether a join is only a retry by a member that missed the previous response, and so needs
+    /// no rebalance. A join by the leader of a stable group never counts as a retry: the leader
+    /// rejoins to start a rebalance, for example when a topic has gained partitions.
     fn is_repeated_join(
         &self,
         id: &MemberId,
@@ -192,14 +193,15 @@ impl ClassicGroup {
         true
     }
 
-    /// Ends the wait for members. Static members that have not joined stay until their sessions
-    /// expire. Returns whether anything changed.
+    /// Ends the join phase of a rebalance, and removes the dynamic members that have not rejoined.
+    /// Static members stay until their sessions expire. Returns whether anything changed.
     pub(super) fn stop_waiting(&mut self, generation: u32) -> bool {
         if (self.phase, self.generation) != (Phase::Preparing, generation) {
             return false;
         }
         let removed = self.retain(|_, it| it.has_joined || it.settings.instance.is_some());
-        // If only absent static members remain, no member could compute the assignment.
+        // Keep waiting if the only members left are static ones that have not rejoined, because
+        // none of them could compute the assignment.
         let completes = self.members.is_empty() || self.members.values().any(|it| it.has_joined);
         if completes {
             self.begin_generation();
@@ -256,7 +258,8 @@ impl ClassicGroup {
         self.phase = if self.members.is_empty() { Phase::Empty } else { Phase::Completing };
     }
 
-    /// Each member votes for its most preferred protocol among those that all members support.
+    /// Chooses the protocol for the next generation. Each member votes for its most preferred
+    /// protocol among those that all members support.
     fn elect_protocol(&self) -> Option<String> {
         let offered = self.members.values().next()?.settings.protocols.iter();
         let common = offered.map(|(name, _)| name).filter(|name| self.all_support(name));

@@ -44,7 +44,8 @@ pub fn forecast_rebuild(
         let after = planned.get(&group).unwrap_or(&partition.replicas);
         let has_majority = partition.has_majority(|node| live.contains(&node.broker));
         let can_move = !partition.is_creating() && has_majority;
-        // A plan replaces replicas in place, so the old and new lists line up.
+        // The planner puts each new replica at the position of the one that it replaces, so the old
+        // and new replica lists can be compared position by position.
         for (old, new) in partition.replicas.iter().zip(after) {
             let Some(forecast) = all.get_mut(old) else { continue };
             forecast.replicas += 1;

@@ -62,8 +62,8 @@ impl Planner<'_> {
         pairs.into_iter().map(|(_, high, low)| (high, low)).collect()
     }
 
-    /// The partitions whose replica can move from `from` to `to` without worsening their rack
-    /// spread.
+    /// The partitions whose replica can move from broker `from` to broker `to` without leaving the
+    /// partition less evenly spread across racks.
     fn movable(&self, from: BrokerId, to: BrokerId) -> impl Iterator<Item = usize> {
         (0..self.placements.len()).filter(move |at| {
             self.placements[*at].replicas.contains(&from)
@@ -78,7 +78,7 @@ impl Planner<'_> {
         while self.can_move(1) {
             let pairs = self.pairs(|load| load.replicas, 2);
             let step = pairs.into_iter().find_map(|(high, low)| {
-                // Pick the partition that best evens out the two brokers' bytes.
+                // Move the partition that leaves the two brokers with the most similar disk usage.
                 let gap = self.loads[&high].bytes as i128 - self.loads[&low].bytes as i128;
                 let off = |at: &usize| (gap - 2 * i128::from(self.placements[*at].bytes)).abs();
                 Some((self.movable(high, low).min_by_key(off)?, high, low))
@@ -88,7 +88,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Swaps replicas of large partitions for those of small ones.
+    /// Balances disk usage: swaps a large replica on a fuller broker with a small replica on an
+    /// emptier one.
     fn even_bytes(&mut self) {
         let all: u64 = self.loads.values().map(|load| load.bytes).sum();
         let average = all / self.loads.len().max(1) as u64;
@@ -109,8 +110,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Finds the two partitions whose swap best evens out two brokers' bytes. The swap must narrow
-    /// the gap by `by_at_least` or more.
+    /// Finds a partition on broker `high` and one on broker `low` whose swap best evens out the two
+    /// brokers' disk usage. The swap must reduce the difference by at least `by_at_least` bytes.
     fn swap(&self, high: BrokerId, low: BrokerId, by_at_least: u64) -> Option<(usize, usize)> {
         let gap = self.loads[&high].bytes - self.loads[&low].bytes;
         let mut back: Vec<_> = self.movable(low, high).collect();

@@ -67,7 +67,8 @@ fn check_request(topic: &Topic, factor: u32) -> Result<(), Rejection> {
 }
 
 impl Planner<'_> {
-    /// The position of the replica to remove next.
+    /// Picks the replica to remove when lowering the replication factor, and returns its position
+    /// in the replica list. Replicas on dead brokers go first, then those that are not voters.
     fn least_useful(&self, at: usize, partition: &Partition, live: &BTreeSet<BrokerId>) -> usize {
         let usefulness = |(position, id): &(usize, &BrokerId)| {
             let is_voter = partition.voters.iter().any(|node| node.broker == **id);
