@@ -132,7 +132,8 @@ impl ServerArgs {
 
 /// Loads the configuration from `file` and this process's environment.
 pub(crate) fn load(file: Option<&Path>) -> Result<Settings, ConfigError> {
-    // Skip variables that are not UTF-8: Tidelog's keys and values are ASCII.
+    // Skip environment variables that are not valid UTF-8, on which `std::env::vars` would panic.
+    // Tidelog's own keys and values are ASCII.
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     Settings::load(file, variables)

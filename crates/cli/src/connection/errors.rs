@@ -47,7 +47,8 @@ fn units(refusal: &str) -> Option<&'static str> {
 /// Suggests what the user can do about an error.
 fn next_step(error: &Error) -> Option<String> {
     let step = match error {
-        // The client did connect to the cluster earlier, so this request may have reached a broker.
+        // The client was connected to the cluster earlier, so a broker may have received the
+        // request before the failure. Warn that it may still take effect.
         Error::Unreachable { .. } | Error::Unavailable { .. } => {
             "check `tidelog cluster health`; the request may still take effect"
         }

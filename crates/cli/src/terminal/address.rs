@@ -32,11 +32,13 @@ fn parse(text: &str) -> Option<HostPort> {
     }
     let is_ipv6 = |text: &str| text.parse::<Ipv6Addr>().is_ok();
     if is_ipv6(text) {
-        // In `::1:7071`, the last component could be a port. Require brackets to disambiguate.
+        // Reject an address such as `::1:7071`, whose last component could be either a port or part
+        // of the IPv6 address. The user must add brackets.
         let ambiguous = text.rsplit_once(':').is_some_and(|(host, _)| is_ipv6(host));
         return (!ambiguous).then(|| HostPort { host: text.to_owned(), port: DEFAULT_PORT });
     }
-    // The resolver would read a lone port number as an IPv4 address.
+    // Reject a bare number such as `7071`. It is probably a port, but the resolver would read it as
+    // an IPv4 address.
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }

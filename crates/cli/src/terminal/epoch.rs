@@ -19,7 +19,8 @@ const NANOS_PER_MS: i128 = 1_000_000;
 const UNITS: [(&str, i128); 4] = [("ms", NANOS_PER_MS), ("us", 1_000), ("ns", 1), ("s", SECOND)];
 const SECOND: i128 = 1_000 * NANOS_PER_MS;
 const TEN_DIGITS: Range<i128> = 1_000_000_000..10_000_000_000;
-/// September 2001 to the year 2100, in seconds.
+/// The Unix times, in seconds, from September 2001 to the year 2100. A timestamp without a unit is
+/// rejected as ambiguous if it falls in this range when read as microseconds or nanoseconds.
 const RECENT: Range<i128> = 1_000_000_000..4_102_444_800;
 
 /// Parses a non-negative Unix timestamp, which may have a fraction. Returns `None` for other text.

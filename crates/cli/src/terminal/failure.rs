@@ -81,7 +81,8 @@ impl Failure {
         self
     }
 
-    /// Sets the suggested next step if a broker returned `code`.
+    /// Sets the advice shown to the user, but only if this failure has the broker error code
+    /// `code`.
     pub(crate) fn next_step_for(self, code: ErrorCode, next_step: &str) -> Self {
         if self.is(code) { self.next_step(next_step) } else { self }
     }

@@ -30,8 +30,8 @@ impl Interrupt {
     pub(crate) fn listen_with_stdout() -> Result<Self, Failure> {
         Self::listen_and(|request| {
             let request = request.clone();
-            // Poll on a thread. Async I/O would make stdout non-blocking for all processes that
-            // share it.
+            // Watch for stdout to close on a dedicated thread. Async I/O would have to make stdout
+            // non-blocking, which would affect every process that shares it.
             thread::spawn(move || {
                 wait_for_stdout_close();
                 request.send_replace(true);
@@ -59,7 +59,8 @@ impl Interrupt {
 
     /// Waits for the first signal. Cancel safe.
     pub(crate) async fn requested(&mut self) {
-        // The sender's task never finishes, so an error means that the runtime is shutting down.
+        // Ignore a closed channel. The task that listens for signals never finishes, so the channel
+        // closes only when the runtime shuts down.
         let _ = self.requested.wait_for(|requested| *requested).await;
     }
 
@@ -82,7 +83,8 @@ impl Interrupt {
 fn wait_for_stdout_close() {
     let stdout = io::stdout();
     loop {
-        // poll() reports errors and hangups even if no events are requested.
+        // Request no events: poll() always reports errors and hangups, which is how a closed pipe
+        // shows up.
         let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
         match poll(&mut polled, None) {
             Ok(_) | Err(rustix::io::Errno::INTR) if polled[0].revents().is_empty() => {}

@@ -140,7 +140,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     config::parse_duration(text).map_err(|error| error.to_string())
 }
 
-/// Parses the duration that follows a sign.
+/// Parses the duration in a relative time, such as the `1h` of `-1h`. The caller has already
+/// removed the sign.
 fn signed(text: &str) -> Option<SignedDuration> {
     parse_duration(text).ok().filter(|_| !text.starts_with('+'))?.try_into().ok()
 }

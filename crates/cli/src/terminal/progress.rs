@@ -30,7 +30,8 @@ pub(crate) struct ThroughputBar {
 }
 
 impl ThroughputBar {
-    /// Returns `None` if stderr is not a terminal.
+    /// Creates a progress bar for `total` records with the label `what`, or returns `None` if
+    /// stderr is not a terminal.
     pub(crate) fn new(what: &'static str, total: u64) -> Option<Self> {
         let bar = bar(what, total);
         if bar.is_hidden() {
@@ -42,7 +43,8 @@ impl ThroughputBar {
         Some(Self { bar, seen: (Instant::now(), 0, 0) })
     }
 
-    /// Updates the totals, and shows the throughput since the previous call.
+    /// Sets the total numbers of records and bytes processed so far, and shows the throughput since
+    /// the previous call.
     pub(crate) fn reach(&mut self, records: u64, bytes: u64) {
         let (before, records_then, bytes_then) = self.seen;
         let seconds = before.elapsed().as_secs_f64();

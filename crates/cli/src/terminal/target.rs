@@ -104,8 +104,8 @@ impl Target {
         if let Some(name) = text(&variable, CONTEXT)? {
             return Self::named(file, name.trim(), Source::ContextVariable);
         }
-        // Read the contexts file last, so that a broken file does not affect users who pass
-        // brokers.
+        // Read the contexts file last, so that an invalid file does not affect users who give the
+        // broker addresses with `-b` or an environment variable.
         let contexts = file.as_deref().map(Contexts::read).transpose()?.unwrap_or_default();
         match contexts.current.clone() {
             Some(name) => Self::of(&contexts, &name, Source::Current),

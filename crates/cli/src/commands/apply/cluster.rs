@@ -92,7 +92,7 @@ pub(super) async fn change(
     Ok((changes.differences, changes.outcomes))
 }
 
-/// The results of the changes applied so far.
+/// The results of the changes that `apply` has attempted so far, both successful and failed.
 #[derive(Default)]
 struct Changes {
     differences: Vec<Difference>,

@@ -40,7 +40,8 @@ fn text(key: &str, value: &Value) -> Result<String, String> {
     }
 }
 
-/// TOML reads `retention.ms = 600.000` as 600, but its author may have meant 600,000.
+/// Whether the dot in a number of milliseconds or bytes may be a thousands separator. TOML reads
+/// `retention.ms = 600.000` as 600, but its author may have meant 600,000.
 fn may_have_thousands_separator(key: &str, number: f64) -> bool {
     (key.ends_with(".ms") || key.ends_with(".bytes")) && (1.0..1000.0).contains(&number)
 }

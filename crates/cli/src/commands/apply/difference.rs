@@ -53,7 +53,7 @@ pub(super) const COLUMNS: &[Column] = &[
 ];
 
 impl Pair {
-    /// Returns all settings that differ.
+    /// Returns all settings of this topic that differ between the file and the cluster.
     pub(super) fn differences(&self) -> Vec<Difference> {
         if self.existing.is_none() {
             return self.creation();
@@ -116,7 +116,7 @@ impl Pair {
             .collect()
     }
 
-    /// Returns the configs that differ.
+    /// Returns the topic configs that differ between the file and the cluster.
     pub(super) fn config_differences(&self) -> Vec<Difference> {
         let current =
             |key: &str| self.existing.as_ref().and_then(|existing| existing.configs.get(key));
@@ -140,7 +140,7 @@ impl Pair {
         self.existing.as_ref()?.inherited.get(key)
     }
 
-    /// Describes a difference in the partition count.
+    /// Describes a difference in the partition count: `from` in the cluster, and `to` in the file.
     pub(super) fn partitions_difference(&self, from: u32, to: u32) -> Difference {
         self.difference("partitions", Some(from), Some(to))
     }

@@ -29,7 +29,8 @@ pub(super) struct Declared {
     pub(super) location: Location,
     pub(super) partitions: Option<u32>,
     pub(super) replication_factor: Option<u32>,
-    /// The topic's config overrides. Values are normalized so that they can be compared.
+    /// The topic's config overrides. Values such as `7d` are converted to the form that brokers
+    /// report, so that they can be compared with the cluster's.
     pub(super) configs: BTreeMap<String, String>,
 }
 
@@ -123,7 +124,8 @@ impl Source<'_> {
     fn invalid_toml(&self, error: &toml::de::Error) -> Failure {
         let at = error.span().map_or(0, |span| span.start);
         let failure = self.invalid(at, &error.message().trim().replace('\n', ", "));
-        // Text copied from a web page often has non-breaking spaces, which look like ordinary ones.
+        // Point out non-breaking spaces, which are invalid TOML but look like ordinary spaces. Text
+        // copied from a web page often has them.
         match self.text.lines().nth(self.location(at).line - 1) {
             Some(line) if line.contains('\u{a0}') => {
                 failure.next_step("replace the non-breaking spaces (U+00A0) on that line")
@@ -175,7 +177,8 @@ impl Source<'_> {
                 self.invalid(value.span().start, &format!("topic {topic}: {problem}"))
             };
             for (key, value) in flatten(key, value.get_ref()).map_err(invalid)? {
-                // TOML itself allows both `retention.ms` and `"retention.ms"` in one table.
+                // The TOML parser does not catch this duplicate, because it treats `retention.ms`
+                // and `"retention.ms"` as different keys.
                 if configs.insert(key.clone(), value).is_some() {
                     return Err(invalid(format!("{key:?} is set twice")));
                 }

@@ -27,7 +27,7 @@ pub(super) struct Contents {
     pub(super) positions: Positions,
     /// The offset range and checksum of each partition.
     pub(super) end: End,
-    /// The size of the largest record.
+    /// The size of the largest record in the backup, in bytes.
     pub(super) record_bytes_max: usize,
 }
 

@@ -23,8 +23,9 @@ const IMPORT_OVERRIDES: [(&str, &str); 5] = [
     ("message.timestamp.type", "CreateTime"),
 ];
 
-/// Overrides that admit records of any age. Older clusters reject these configs, so an import sets
-/// one only if the topic would otherwise have a limit.
+/// Config overrides that make the topic accept records with any timestamp during an import. Older
+/// clusters reject these configs, so an import overrides one only if the backup or the cluster's
+/// defaults include it.
 const UNBOUNDED_TIMESTAMPS: [(&str, &str); 2] = [
     ("message.timestamp.after.max.ms", "9223372036854775807"),
     ("message.timestamp.before.max.ms", "9223372036854775807"),
@@ -54,7 +55,8 @@ pub(super) async fn find(import: &Import<'_>) -> Result<Option<Vec<u64>>, Failur
     count_imported(import, info.partitions.len()).await.map(Some)
 }
 
-/// Asks the cluster to validate the topic with its final configs, without creating it.
+/// Asks the cluster whether it would accept the topic with the backup's configs, without creating
+/// the topic.
 async fn check(import: &Import<'_>) -> Result<(), Failure> {
     let name = import.topic;
     for (_, checked) in import.client.admin().check_topics([new_topic(import)]).await? {
@@ -71,7 +73,8 @@ async fn check(import: &Import<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns each partition's record count, if the topic could be a partial import of the file.
+/// Returns the number of records in each of the existing topic's `count` partitions. Fails if the
+/// topic cannot be the result of an interrupted import of this file.
 async fn count_imported(import: &Import<'_>, count: usize) -> Result<Vec<u64>, Failure> {
     let Import { client, contents, topic: name, .. } = *import;
     let wanted = contents.end.partitions.len();
@@ -108,10 +111,12 @@ pub(super) fn not_resumable(name: &TopicName, why: &str) -> Failure {
         .next_step("nothing was written: choose another name with --into")
 }
 
-/// Creates the topic with the temporary config overrides.
+/// Creates the topic with temporary config overrides, which let it accept and retain every record
+/// of the backup until the import is complete.
 pub(super) async fn create(import: &Import<'_>) -> Result<(), Failure> {
     let Import { client, topic: name, .. } = *import;
-    // A broker that cannot report its defaults is too old to bound timestamps.
+    // If the broker is too old to report its default configs, continue without them. Such a broker
+    // does not limit record timestamps, so there is no limit to override.
     let defaults = client.admin().topic_defaults().await.unwrap_or_default();
     let is_set = |key: &str| {
         import.contents.head.configs.contains_key(key) || defaults.iter().any(|it| it.name == key)
@@ -140,7 +145,8 @@ pub(super) async fn complete(import: &Import<'_>) -> Result<(), Failure> {
     Ok(client.admin().alter_configs(name, changes).await?)
 }
 
-/// The temporary overrides of a topic. `is_set` tells whether the topic has or inherits a config.
+/// Returns the config overrides that a topic has during an import. `is_set` tells whether the topic
+/// has or inherits a config: a timestamp limit is overridden only if it does.
 fn overrides(is_set: impl Fn(&str) -> bool) -> impl Iterator<Item = (&'static str, &'static str)> {
     let bounds = UNBOUNDED_TIMESTAMPS.into_iter().filter(move |(key, _)| is_set(key));
     IMPORT_OVERRIDES.into_iter().chain(bounds)

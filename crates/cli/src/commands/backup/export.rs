@@ -170,7 +170,8 @@ impl Export<'_> {
     }
 }
 
-/// One read of the offsets `start..end` of a partition.
+/// A range of offsets, `start..end`, that the export reads from one partition. A compacted
+/// partition that grows during the export can need more than one such read.
 struct Pass {
     /// The number of the partition.
     index: usize,

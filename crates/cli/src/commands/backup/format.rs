@@ -168,7 +168,8 @@ impl<'de> Deserialize<'de> for Crc {
     }
 }
 
-/// Serializes a `block` or `end` line up to the point where the checksum's digits begin.
+/// Serializes the first part of a line that ends in a checksum (a `block` or `end` line). The
+/// caller appends the checksum's digits and closes the JSON object.
 pub(super) fn open(name: &str, value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     let mut line = serde_json::to_vec(&BTreeMap::from([(name, value)]))?;
     line.pop();

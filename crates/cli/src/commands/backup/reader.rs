@@ -55,7 +55,7 @@ pub enum Damage {
     },
 }
 
-/// A data line of a backup.
+/// A line of a backup that holds data to import: a committed offset or a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Item {
     /// A group's committed offset.
@@ -76,7 +76,7 @@ pub(crate) struct Reader<R> {
     /// The last line that was read, ending in a plain line feed.
     buffer: Vec<u8>,
     line: u64,
-    /// The checksum of all bytes before `buffer`.
+    /// The checksum of the file from its start up to, but excluding, the line in `buffer`.
     crc: u32,
     sums: Sums,
     commits: u64,
@@ -139,8 +139,8 @@ impl<R: BufRead> Reader<R> {
             self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
             self.line += 1;
             if !read_line(&mut self.input, &mut self.buffer)? {
-                // The last line has no line feed: either an editor dropped it, or the file is
-                // truncated. The checksum tells which.
+                // The last line has no line feed. If it is an `end` line with a valid checksum, an
+                // editor only dropped the line feed. Otherwise the file is truncated.
                 self.buffer.push(b'\n');
                 if !self.buffer.starts_with(END) || self.check_crc().is_err() {
                     return Err(Damage::Cut { line: self.line });

@@ -1,4 +1,5 @@
-//! Per-partition summaries: the offset range, record count and checksum.
+//! Summarizes the records of each partition by their offset range, count and checksum, so that a
+//! backup can be verified and compared with a topic.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +77,8 @@ fn add(crc: u32, record: &Consumed) -> u32 {
         .fold(crc, |crc, (name, value)| field(field(crc, Some(name.as_bytes())), value.as_deref()))
 }
 
-/// Adds one field. Null has length -1, to distinguish it from an empty field.
+/// Extends the checksum with one field's length and bytes. A null field has length -1, to
+/// distinguish it from an empty field.
 fn field(crc: u32, bytes: Option<&[u8]>) -> u32 {
     let length = bytes.map_or(-1, |bytes| bytes.len() as i64);
     let crc = crc32c::crc32c_append(crc, &length.to_be_bytes());

@@ -114,7 +114,7 @@ pub(super) fn failed(
     Failure::new(format!("cannot {doing} {}: {}", path.display(), chain(error)))
 }
 
-/// Returns a function that converts write errors for `path`.
+/// Returns a function for `map_err` that turns an I/O error into a failure to write `path`.
 pub(super) fn write_error(path: &Path) -> impl Fn(io::Error) -> Failure {
     let path = if is_stdio(path) { Path::new("stdout") } else { path };
     move |error| failed("write", path, &error)

@@ -29,7 +29,7 @@ pub(crate) struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Writes the header.
+    /// Starts a backup by writing its header line, which describes the topic.
     ///
     /// # Errors
     /// Like the other methods, this fails if writing to `out` fails.

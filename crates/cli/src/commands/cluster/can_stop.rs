@@ -77,8 +77,9 @@ async fn poll(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure>
     let deadline = Instant::now() + args.wait.unwrap_or_default();
     let client = loop {
         match connect(globals).await {
-            // With `--wait`, retry: the broker may only be busy, and a pre-stop hook that fails
-            // early would let it be stopped unchecked.
+            // With `--wait`, retry the connection, since the broker may only be busy. If this
+            // command runs as a container's pre-stop hook and fails early, the broker is stopped
+            // without the safety check.
             Err(_) if args.wait.is_some() && Instant::now() + POLL_INTERVAL < deadline => {
                 sleep(POLL_INTERVAL).await;
             }
@@ -94,7 +95,8 @@ async fn poll(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure>
             Ok(response) if response.can_stop || timed_out => return Ok(response),
             Err(error) if timed_out || !error.is_retriable() => return Err(error.into()),
             Ok(response) => {
-                // Print the reason whenever it changes, so the user can tell if waiting will help.
+                // Print why the broker cannot be stopped yet whenever the reason changes, so the
+                // user can tell if waiting will help.
                 let now = response.risks.first().map_or(response.summary, format_risk);
                 if now != reason {
                     eprintln!("waiting: {now}");

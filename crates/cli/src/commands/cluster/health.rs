@@ -197,7 +197,7 @@ impl OneWayLink {
     }
 }
 
-/// Lists the first few names and counts the rest.
+/// Formats the first few of `names`, followed by "and N more" if `count`, the total, is larger.
 fn abbreviate(names: &[String], count: u32) -> String {
     let shown = names.len().min(NAMES_MAX);
     let more = (count as usize).saturating_sub(shown);

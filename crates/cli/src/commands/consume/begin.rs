@@ -81,7 +81,8 @@ async fn starts(
     Ok(vec![same; partitions.len()])
 }
 
-/// Returns each partition's first offset at or after `moment`, which must not be in the future.
+/// Resolves an `--until` time to end offsets: for each partition, the offset of the first record at
+/// or after `moment`. Fails if `moment` is in the future.
 pub(super) async fn ends(
     client: &Client,
     moment: &Moment,

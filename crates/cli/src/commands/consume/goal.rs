@@ -59,7 +59,8 @@ impl Goal {
         self.ends.get(partition).is_some_and(|end| offset < *end)
     }
 
-    /// Records that all offsets before `next` have been consumed.
+    /// Notes that the partition has been consumed up to offset `next` (exclusive), and marks it as
+    /// finished if that reaches its `--until` offset.
     pub(super) fn reach(&mut self, partition: &TopicPartition, next: Offset) {
         if self.open.get(partition).is_some_and(|end| next >= *end) {
             self.open.remove(partition);
@@ -96,7 +97,8 @@ impl Goal {
                 }
                 Ok(())
             }
-            // Retry at the next poll.
+            // Ignore a temporary failure to fetch the committed offsets. The next periodic call
+            // fetches them again.
             Err(error) if error.is_retriable() => Ok(()),
             Err(error) => Err(error.into()),
         }

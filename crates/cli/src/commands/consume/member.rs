@@ -18,7 +18,8 @@ use crate::terminal::{Failure, Interrupt, Zone, chain, shell_word};
 const BATCH_RECORDS_MAX: usize = 1_000;
 /// How often to check whether the group has reached `--until`.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long one receive waits for records. It is long because an idle member has nothing to do.
+/// How long one `recv_batch` call waits for records. It can be long, because signals and the
+/// periodic `--until` check interrupt the wait.
 const RECORDS_WAIT: Duration = Duration::from_secs(3_600);
 
 /// Joins the group, prints records until the requested end or a signal, then commits and leaves.
@@ -34,7 +35,8 @@ pub(super) async fn run(
     zone: Zone,
     interrupt: &mut Interrupt,
 ) -> Result<(), Failure> {
-    // The client library would wait for a missing topic. Fail instead: it is probably a typo.
+    // Check that the topics exist. The client library would wait for a missing topic to be created,
+    // but the name is probably a typo.
     let partitions = begin::partitions(client, args).await?;
     let goal = Goal::of(client, args, partitions, zone).await?;
     let consumer = membership.consumer(client, args).build().await?;
@@ -89,7 +91,8 @@ impl Printer {
         Ok(())
     }
 
-    /// Prints one partition's records up to its end offset, if any, and marks them for commit.
+    /// Prints a batch of records from one partition and marks them for commit. With `--until`, it
+    /// stops at the partition's `--until` offset.
     fn write(&mut self, batch: &[ConsumerRecord]) -> Result<(), Failure> {
         let Some(first) = batch.first() else { return Ok(()) };
         let name = TopicPartition { topic: first.topic.clone(), partition: first.partition };

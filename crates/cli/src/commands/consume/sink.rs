@@ -34,7 +34,8 @@ impl Sink {
 }
 
 impl<W: Write> Sink<W> {
-    /// Writes JSON if either `json` (from `-o`) or `record_format.json` is set.
+    /// Creates a sink that writes to `out`. It uses the `--format` template if there is one, and
+    /// otherwise JSON if `-o` (passed as `json`) or `--json` asks for it.
     fn new(out: W, record_format: &RecordFormat, json: bool, zone: Zone) -> Self {
         let encoding = match &record_format.format {
             Some(template) => Encoding::Template(template.clone()),

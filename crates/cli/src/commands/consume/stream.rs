@@ -64,7 +64,7 @@ pub(crate) async fn print_records(
     outcomes.finish()
 }
 
-/// Converts a client record for printing.
+/// Converts a record from the client library into the type that the CLI prints and exports.
 pub(crate) fn consumed(record: ReadRecord) -> Consumed {
     let headers = record.headers.into_iter();
     Consumed {

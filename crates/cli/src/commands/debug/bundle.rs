@@ -1,4 +1,5 @@
-//! `tidelog debug bundle`: collects each part of a diagnostic bundle in turn.
+//! `tidelog debug bundle`: collects diagnostics into an archive (the bundle), one file (a part) at
+//! a time.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -93,7 +94,8 @@ pub(super) struct Bundle {
 }
 
 impl Bundle {
-    /// Collects a part with a timeout and adds it to the bundle.
+    /// Awaits `part`, which produces the contents of one file, and adds the result to the bundle as
+    /// `name`. A timeout is recorded like any other failure to collect the file.
     pub(super) async fn take(
         &mut self,
         name: impl Into<String>,
@@ -104,8 +106,8 @@ impl Bundle {
         self.put(name.into(), part)
     }
 
-    /// Adds a part, or an error file if it could not be collected. Fails only if the archive cannot
-    /// be written.
+    /// Adds the file `name` to the bundle or, if `part` is an error, a file that describes the
+    /// error. Fails only if the archive cannot be written.
     pub(super) fn put(
         &mut self,
         name: String,

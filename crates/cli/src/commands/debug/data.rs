@@ -18,10 +18,10 @@ const IDENTITY: &str = "node.toml";
 /// The maximum number of files to list. A longer listing is marked as truncated.
 const FILES_MAX: usize = 100_000;
 
-/// All files below the directory, by name.
+/// A listing of the files in the data directory and its subdirectories.
 #[derive(Debug, Serialize)]
 struct Files {
-    /// Whether the listing was truncated.
+    /// Whether the listing was truncated because there are more than `FILES_MAX` files.
     more: bool,
     files: Vec<File>,
 }
@@ -55,7 +55,8 @@ pub(super) fn gather(dir: &Path, bundle: &mut Bundle) -> Result<(), Failure> {
     let files = listed.as_ref().map_or(&[][..], |files| &files.files);
     let is_segment = |file: &&File| {
         let path = Path::new(&file.path);
-        // Segments are in per-replica directories. This excludes the top-level votes.log.
+        // A segment is a `.log` file in a replica's subdirectory. Checking the path's depth
+        // excludes `votes.log`, which is at the top level.
         path.extension().is_some_and(|e| e == "log") && path.components().count() == 2
     };
     let segments: Vec<Segment> =

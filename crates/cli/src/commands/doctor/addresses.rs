@@ -71,8 +71,8 @@ fn judge(advertised: &Advertised) -> Finding {
         Err(error) => {
             let seen =
                 format!("advertised address {address} does not resolve on this machine: {error}");
-            // Only warn: in Kubernetes, for example, a name resolves only once the broker is
-            // running.
+            // Report a warning rather than a failure. In Kubernetes, for example, the broker's host
+            // name resolves only once the broker is running.
             return Finding::warn(
                 check,
                 seen,

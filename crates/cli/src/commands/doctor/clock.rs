@@ -37,7 +37,8 @@ fn read_timedatectl(answer: &str) -> Option<bool> {
     }
 }
 
-/// Fails if the current time is earlier than the binary's modification time.
+/// Reports a failed check if the system time is earlier than this binary's modification time, which
+/// suggests that the clock is wrong.
 fn judge_time(now: SystemTime, binary: Option<SystemTime>) -> Finding {
     let show = |time: SystemTime| {
         let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();

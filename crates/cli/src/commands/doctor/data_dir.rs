@@ -57,8 +57,8 @@ impl Probe {
 impl Drop for Probe {
     fn drop(&mut self) {
         for dir in self.made.iter().rev() {
-            // This fails if the directory is not empty, which means that a broker has started using
-            // it.
+            // Ignore errors. Removal fails if a broker has started using the directory in the
+            // meantime, and then the directory must stay.
             let _ = fs::remove_dir(dir);
         }
     }

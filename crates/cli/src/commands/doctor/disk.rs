@@ -21,7 +21,7 @@ const SLOW: Duration = Duration::from_millis(20);
 /// A median latency below this suggests that the data never reached a storage device.
 const TOO_FAST: Duration = Duration::from_micros(20);
 
-/// The latency of individual syncs.
+/// The median and the highest latency of the measured fdatasync calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Syncs {
     median: Duration,
@@ -33,7 +33,8 @@ pub(super) fn inspect(file: io::Result<File>) -> Finding {
     judge(file.and_then(measure).map_err(|error| error.to_string()))
 }
 
-/// Appends and syncs like a log does, so that each sync also persists the new file size.
+/// Times fdatasync calls on `file`. Each call follows an append, as in a partition's log, so it
+/// must also persist the new file size.
 fn measure(mut file: File) -> io::Result<Syncs> {
     let bytes = vec![0xa5; BYTES];
     let began = Instant::now();

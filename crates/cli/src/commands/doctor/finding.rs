@@ -1,4 +1,4 @@
-//! The result of one check.
+//! The result of one of the checks that `tidelog doctor` runs.
 
 use serde::Serialize;
 use tidelog_broker::config::ByteSize;

@@ -20,7 +20,8 @@ pub(super) struct Listener<'a> {
     pub(super) address_check: &'static str,
 }
 
-/// Lists the three listeners of every broker, and the Kafka listener if it is on.
+/// Lists the client, internal and HTTP listeners, which every broker has, and the Kafka listener if
+/// it is enabled.
 pub(super) fn enabled(config: &Settings) -> Vec<Listener<'_>> {
     let required = [
         (ListenerName::Client, "listener client", "address client"),

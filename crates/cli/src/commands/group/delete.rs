@@ -22,7 +22,8 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
     let admin = connect(globals).await?.admin();
     let info = admin.describe_group(group.as_str()).await?;
     if !info.members.is_empty() {
-        // Fail before prompting, since the broker would reject the request.
+        // Brokers refuse to delete a group that has members, so fail before asking for
+        // confirmation.
         let members = plural(info.members.len() as u64, "member");
         let word = shell_word(group.as_str());
         return Err(Failure::new(format!(

@@ -49,7 +49,8 @@ pub(super) async fn run(globals: &Globals, args: &DeleteOffsetsArgs) -> Result<E
     outcomes.finish()
 }
 
-/// Returns the group's committed offsets for `selectors`. Fails if one of them has none.
+/// Returns the group's committed offsets for the topics and partitions in `selectors`. Fails if a
+/// selector matches no committed offset.
 async fn committed(
     client: &Client,
     group: &GroupName,
@@ -79,7 +80,7 @@ async fn missing(
     selector: &Selector,
 ) -> Result<Failure, Failure> {
     let Selector { topic, partition } = selector;
-    // Report an unknown topic or partition as such.
+    // If the topic or partition does not exist, report that instead of "no committed offsets".
     let number = partition.map(|partition| partition.0);
     let selected = select_partitions(client, topic, number.as_slice()).await?;
     let name = if partition.is_some() { selected[0].to_string() } else { topic.to_string() };

@@ -23,7 +23,7 @@ pub(crate) struct PartitionLag {
     committed: Option<u64>,
     committed_ms: Option<i64>,
     end: Option<u64>,
-    /// How many retained records the group has not committed.
+    /// The number of records after the group's committed offset that are still in the log.
     lag_records: Option<u64>,
     /// How many records were deleted before the group committed them.
     deleted_records: Option<u64>,
@@ -48,7 +48,8 @@ const COLUMNS: &[Column] = &[
 ];
 
 impl Lag {
-    /// Renders the table below a summary line.
+    /// Renders a line with the group's total lag, followed by a table of its partitions.
+    /// `is_upper_bound` means that the lag may count records that compaction has removed.
     pub(super) fn page(&self, zone: Zone, is_upper_bound: bool) -> Page {
         let lag = self.partitions.iter().filter_map(|partition| partition.lag_records).sum();
         let lag = plural(lag, "record");

@@ -59,7 +59,7 @@ impl Listed {
     }
 }
 
-/// The group's lag in records, or `None` if a part of it is unknown.
+/// The group's total lag in records, or `None` if the lag of any partition could not be fetched.
 async fn total_lag(admin: &Admin, group: &str) -> Option<u64> {
     let partitions = admin.describe_group(group).await.ok()?.partitions;
     let lags = partitions.into_iter().filter_map(|partition| partition.lag);

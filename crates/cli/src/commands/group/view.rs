@@ -119,7 +119,7 @@ fn format_assignment(holdings: &[AssignmentView]) -> String {
 
 /// Converts a duration to seconds with at most three decimals.
 pub(super) fn seconds(duration: Duration) -> f64 {
-    // The cast is exact: an f64 can count the milliseconds of 285,000 years.
+    // The cast is exact for any duration below 285,000 years (2^53 milliseconds).
     duration.as_millis() as f64 / 1_000.0
 }
 

@@ -113,7 +113,7 @@ fn is_complete(args: &MoveArgs, name: &TopicPartition, view: &PartitionView) -> 
     view.is_settled() && view.replicas.iter().copied().collect::<BTreeSet<_>>() == wanted
 }
 
-/// Describes the partitions that are being moved.
+/// Fetches the current state of the partitions that the user asked to move.
 async fn describe_moving(
     client: &Client,
     args: &MoveArgs,

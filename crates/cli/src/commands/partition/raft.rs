@@ -18,7 +18,7 @@ use crate::terminal::{Column, Failure, Globals, Page, chain, or_dash};
 /// The timeout per replica, so that a dead broker does not block the output.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The maximum number of partitions in one request.
+/// The maximum number of partitions whose Raft state is fetched from a broker in one request.
 const PARTITIONS_PER_CALL: usize = 1_000;
 
 /// A partition's Raft group, as reported by its replicas.

@@ -18,7 +18,8 @@ use sender::RecordSender;
 use crate::connection::{connect, limits};
 use crate::terminal::{Failure, Globals, Interrupt};
 
-/// The size of the buffer for unacknowledged records. It is raised if one record may be larger.
+/// The minimum size of the producer's buffer for unacknowledged records. The buffer is larger if
+/// the topic's `max.message.bytes` is, so that any valid record fits.
 const BUFFER_BYTES_MIN: usize = 32 << 20;
 
 /// Produces the records on stdin and prints their partitions and offsets.

@@ -29,7 +29,8 @@ pub(super) struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Waits for the first bytes of text input, to detect its encoding.
+    /// Creates a reader of the records in `input`. For text input, this blocks until the first
+    /// bytes arrive, because it needs them to detect the encoding.
     pub(super) fn new(
         input: impl Read + 'a,
         line_format: &'a LineFormat,
@@ -45,8 +46,8 @@ impl<'a> Records<'a> {
         Ok(Self { input, line_format, encoding, splitter: Splitter::default(), line: 0 })
     }
 
-    /// Reads one line and appends the records that end on it. Returns the length of the line, or
-    /// `None` at the end of the input.
+    /// Reads one line, and appends to `records` each record that the line completes (a JSON record
+    /// can span lines). Returns the length of the line, or `None` at the end of the input.
     pub(super) fn read(&mut self, records: &mut Vec<Numbered>) -> Result<Option<usize>, Failure> {
         let Some(line) = self.next_line()? else {
             if let Some(unfinished) = self.splitter.finish() {

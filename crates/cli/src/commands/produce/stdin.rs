@@ -49,7 +49,8 @@ fn read_chunks(mut input: Records<'_>, chunks: &Sender<Chunk>) -> Result<(), Fai
     loop {
         let mut records = Vec::new();
         let more = fill(&mut input, &mut records);
-        // The receiver is dropped after a record fails, so stop reading.
+        // Stop reading stdin if the channel is closed, which happens after a record has failed to
+        // be produced.
         let gone =
             !records.is_empty() && chunks.blocking_send(Chunk { records, error: None }).is_err();
         if gone || !more? {
@@ -58,7 +59,8 @@ fn read_chunks(mut input: Records<'_>, chunks: &Sender<Chunk>) -> Result<(), Fai
     }
 }
 
-/// Reads at least one line and then any that are buffered. Returns `false` at the end of the input.
+/// Reads one chunk of records from stdin: waits for one line, then takes the lines that are already
+/// buffered until the chunk is full. Returns `false` at the end of the input.
 fn fill(input: &mut Records<'_>, records: &mut Vec<Numbered>) -> Result<bool, Failure> {
     let mut bytes = 0;
     while let Some(line_bytes) = input.read(records)? {

@@ -7,13 +7,13 @@ use tidelog_types::{Offset, PartitionId, TopicName};
 
 use crate::terminal::{Column, Page};
 
-/// Counts acks.
+/// Counts the acknowledged records of each partition.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     partitions: BTreeMap<PartitionId, PartitionSummary>,
 }
 
-/// The result of the command.
+/// The summary that `produce` prints when it finishes.
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {
     topic: String,

@@ -49,15 +49,16 @@ pub(crate) async fn run(globals: &Globals, args: &TailArgs) -> Result<ExitCode, 
     for (partition, range) in partitions.iter().zip(&ranges) {
         let read = interrupt.race(read(&client, partition, range.start, range.end)).await;
         let Some(read) = read.transpose()? else { return Ok(ExitCode::SUCCESS) };
-        // Merge after each partition to bound memory: a record dropped here cannot be among the
-        // newest overall.
+        // To bound memory, keep only the newest `number` records after reading each partition. A
+        // record dropped here cannot be among the newest of the whole topic.
         last = newest::newest(vec![last, read], number);
     }
     let mut sink = Sink::stdout(&args.record_format, globals.output().is_json(), globals.zone());
     for record in &last {
         sink.write(record)?;
     }
-    // Partitions that are added later start at their beginning, the existing ones at their end.
+    // Follow each existing partition from where the read above ended. Read any partition that is
+    // added later from its beginning.
     let mut follow = client.reader().topic(&args.topic, Position::Earliest);
     for (partition, range) in partitions.iter().zip(ranges) {
         let end = Position::Offset(range.end);

@@ -8,7 +8,7 @@ use super::args::AddPartitionsArgs;
 use crate::connection::{connect, partition_count};
 use crate::terminal::{Failure, Globals, Page, confirm, plural};
 
-/// The result of the command.
+/// The output of `topic add-partitions`.
 #[derive(Debug, Serialize)]
 struct Added {
     topic: String,

@@ -36,9 +36,10 @@ type ReplicaSizes = HashMap<(String, u32), Vec<u64>>;
 struct Row {
     #[serde(flatten)]
     topic: TopicView,
-    /// The size of one copy: the sum of the largest replica of each partition.
+    /// The topic's size without replication: the sum, over all partitions, of the size of the
+    /// partition's largest replica.
     size_bytes: Option<u64>,
-    /// The sum of all replicas on live brokers.
+    /// The total size of all the topic's replicas on live brokers.
     all_replicas_bytes: Option<u64>,
 }
 

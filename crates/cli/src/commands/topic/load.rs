@@ -50,7 +50,7 @@ pub(super) async fn describe_all(client: &Client) -> Result<Vec<TopicView>, Fail
     topics.filter(|topic| !topic.as_ref().is_err_and(Failure::is_unknown_topic)).collect()
 }
 
-/// Like [`describe`], with the offsets that leaders report.
+/// Like [`describe`], but also fetches each partition's offsets from its leader.
 pub(crate) async fn describe_with_offsets(
     client: &Client,
     names: &[TopicName],

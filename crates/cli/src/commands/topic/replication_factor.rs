@@ -15,7 +15,7 @@ use crate::terminal::{Failure, Globals, Page, confirm, plural};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const FOLLOW_PROGRESS: &str = "follow the progress: tidelog partition list --moving";
 
-/// The result of the command.
+/// The output of `topic set-replication-factor`.
 #[derive(Debug, Serialize)]
 struct Report {
     topic: String,

@@ -147,7 +147,8 @@ impl ConfigView {
     }
 }
 
-/// Appends a table of configs to `page`. It has the column of notes only if a config needs one.
+/// Appends a table of configs to `page`. If a config is set but has no effect, the table gets an
+/// extra column that says so.
 pub(super) fn config_table(page: Page, configs: &[ConfigView]) -> Page {
     let has_notes = configs.iter().any(ConfigView::is_ignored);
     let columns = if has_notes { CONFIG_COLUMNS } else { &CONFIG_COLUMNS[..3] };

@@ -19,7 +19,7 @@ use crate::terminal::Failure;
 /// have gaps in their offsets, for example from an earlier cleanup policy.
 const ALWAYS_SEARCH_MAX: u64 = 10_000;
 
-/// How many partitions are searched concurrently.
+/// How many partitions are searched for their last records at the same time.
 const CONCURRENCY: usize = 8;
 
 /// For each partition, the range of offsets that holds its last `count` records, or all of its
@@ -69,7 +69,8 @@ async fn search(
     Ok(log.end)
 }
 
-/// Where the last `count` offsets of `log` begin.
+/// Returns the offset that is `count` before the end of the range `log`, or the start of the range
+/// if it is shorter than that.
 fn last_offsets(log: &Range<Offset>, count: u64) -> Offset {
     Offset(log.end.0.saturating_sub(count)).max(log.start)
 }

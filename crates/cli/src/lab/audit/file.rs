@@ -17,7 +17,7 @@ use tidelog_types::{Offset, PartitionId};
 
 use super::{Ack, RecordId};
 
-/// Writes the acks of one producer.
+/// Writes one producer's ack file, which lists every acknowledgement that the producer received.
 #[derive(Debug)]
 pub struct AckWriter {
     file: BufWriter<File>,
@@ -41,14 +41,15 @@ impl AckWriter {
         )
     }
 
-    /// Closes the file with the number of records sent, acked or not.
+    /// Writes the file's last line, which holds the number of records that the producer sent (acked
+    /// or not), and flushes the file.
     pub fn finish(mut self, sent: u64) -> io::Result<()> {
         writeln!(self.file, "sent {sent}")?;
         self.file.flush()
     }
 }
 
-/// The parsed contents of an ack file.
+/// The parsed contents of an ack file, which lists the acknowledgements that one producer received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AckFile {
     /// The seed used to generate the run's records.

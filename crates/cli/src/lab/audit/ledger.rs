@@ -1,4 +1,5 @@
-//! The history of one run, which is the input to an audit.
+//! Everything that was sent, acknowledged and read in one test run. An audit checks this history
+//! for lost, duplicated or reordered records.
 
 use super::{Ack, Read, Verdict, rules};
 
@@ -36,7 +37,8 @@ impl Ledger {
             read: self.reads.len() as u64,
             ..Verdict::default()
         };
-        // The gap check depends on the order of reading, so it must run before sorting.
+        // Check for offset gaps before sorting the records below, because these checks need the
+        // order in which the records were read.
         rules::density(&self.reads, &mut verdict);
         for seen in &self.sightings {
             rules::continuity(seen, &mut verdict);

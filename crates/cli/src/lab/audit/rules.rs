@@ -40,7 +40,8 @@ pub(super) fn continuity(seen: &[Read], verdict: &mut Verdict) {
 fn follow(next: &mut Offset, read: &Read, verdict: &mut Verdict) {
     let (expected, found) = (*next, read.offset);
     if found != expected {
-        // A gap counts as one fault per missing offset. Moving backwards counts as one fault.
+        // If the reader skipped ahead, count one fault per skipped offset. If it went back to an
+        // earlier offset, count one fault.
         let missing = found.0.saturating_sub(expected.0).max(1);
         verdict.add_fault(Fault::Gap, missing, || {
             format!("partition {}: read offset {found}, expected {expected}", read.partition)

@@ -109,14 +109,16 @@ async fn follow(client: &Client, topic: &Topic, starts: &[Offset]) -> Result<Rea
     Ok(reader.build().await?)
 }
 
-/// Whether the reader has returned every record below `ends`. The slices are in partition order.
+/// Whether the reader has reached the offset in `ends` in every partition. `starts` holds the
+/// offsets at which it began. Both slices are indexed by partition number.
 fn has_reached(reader: &Reader, starts: &[Offset], ends: &[Offset]) -> bool {
     let next = reader.positions().into_iter().map(|position| position.next);
     let next = next.zip(starts).map(|(next, start)| next.unwrap_or(*start));
     next.zip(ends).all(|(next, end)| next >= *end)
 }
 
-/// The workload of one client, whose values carry a record id.
+/// Generates one client's record values. Each value starts with a record id, so that the reader can
+/// tell which record it received.
 struct Stamped {
     run: u64,
     client: u32,

@@ -176,7 +176,8 @@ fn is_in_sync(raft: &RaftDescription, lag_max: u64) -> bool {
     })
 }
 
-/// Waits until every partition of `topic` has a leader other than `dead` that serves requests.
+/// Waits until every partition of `topic` has a leader that serves requests. The broker `dead`, if
+/// given, does not count as a leader.
 pub(super) async fn serving(
     globals: &Globals,
     cluster: &LocalCluster,
@@ -225,7 +226,7 @@ pub(super) async fn until(
     }
 }
 
-/// Converts an error from the local cluster.
+/// Wraps an error from managing the local broker processes in a command failure.
 pub(super) fn local(err: Error) -> Failure {
     Failure::because("the local cluster failed", &err)
 }

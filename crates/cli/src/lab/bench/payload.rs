@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::{Rng, RngCore};
 
-/// The number of distinct random values. Using many keeps a batch from compressing well because of
-/// repeated values.
+/// The number of distinct random record values to generate. With only a few, a batch would repeat
+/// them and so become compressible.
 const PAYLOADS: usize = 64;
 
 /// The total size of the pool of distinct text values. It is much larger than a batch, so that no
@@ -50,7 +50,7 @@ impl Payloads {
         Self((0..count).map(|_| payload()).collect())
     }
 
-    /// The value of a record.
+    /// Returns the value for the record with sequence number `number`, cycling through the pool.
     pub(super) fn of(&self, number: u64) -> Bytes {
         self.0[number as usize % self.0.len()].clone()
     }

@@ -42,7 +42,8 @@ impl Unit {
         }
     }
 
-    /// Converts a size or duration, rounding up so that a small limit never becomes "no limit".
+    /// Converts a size or duration such as `1GiB` to a whole number of this unit. Rounds up,
+    /// because a small limit must not become 0, which means "no limit".
     fn count(self, text: &str) -> Result<u128, String> {
         let bytes = |per_unit| parse_size(text).map(|bytes| u128::from(bytes).div_ceil(per_unit));
         let count = match self {

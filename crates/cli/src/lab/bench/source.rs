@@ -160,7 +160,7 @@ struct Source<C> {
     workload: C,
 }
 
-/// The bookkeeping for a record in flight.
+/// What a producer task remembers about a sent record until its ack arrives.
 struct Sent {
     number: u64,
     from: Instant,
@@ -173,7 +173,8 @@ impl<C: Workload> Source<C> {
         let mut number = 0;
         while number < self.records && !self.plan.stop.load(Ordering::Relaxed) {
             let due = self.schedule.due(number);
-            // Process acks while waiting to send. Delaying them would inflate their latency.
+            // Process acks while waiting for the next record's send time. An ack that is processed
+            // late would inflate the measured latency.
             while let Some((due, ticker)) = due.zip(self.ticker.as_mut())
                 && due > Instant::now()
             {
@@ -223,7 +224,7 @@ impl<C: Workload> Source<C> {
     }
 }
 
-/// Converts a produce error, which aborts the benchmark.
+/// Wraps a produce error in a command failure, which aborts the benchmark.
 pub(super) fn failed(err: ProduceError) -> Failure {
     Failure::new(format!("cannot produce a record: {}", chain(&err)))
 }

@@ -24,7 +24,8 @@ pub(super) struct Topic {
 }
 
 impl Topic {
-    /// Names a topic of the benchmark's own cluster, without creating it.
+    /// Describes a topic for the local cluster that a benchmark starts. This does not create the
+    /// topic.
     pub(super) fn new(name: &str, partitions: u32) -> Self {
         Self { name: TopicName::new(name).expect("it is a topic name"), partitions }
     }
@@ -50,7 +51,8 @@ impl Topic {
         (0..self.partitions).map(PartitionId).map(name).collect()
     }
 
-    /// Lists the offset `at` for each partition.
+    /// Looks up one offset in each partition. `at` selects which, such as the earliest or the
+    /// latest.
     pub(super) async fn offsets(
         &self,
         client: &Client,

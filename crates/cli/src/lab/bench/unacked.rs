@@ -17,7 +17,8 @@ pub(super) type Outcome<T> = (T, Result<RecordMetadata, ProduceError>);
 /// The records in flight, each with caller data of type `T`.
 pub(super) struct Unacked<T> {
     oldest: FuturesUnordered<BoxFuture<'static, (PartitionId, Outcome<T>)>>,
-    /// For each partition with records in flight, the records queued after the oldest.
+    /// For each partition, its unacked records in send order, except for the oldest, which is in
+    /// `oldest`.
     behind: BTreeMap<PartitionId, VecDeque<(T, Delivery)>>,
 }
 

@@ -37,9 +37,10 @@ impl Sums {
         }
     }
 
-    /// Adds a record.
+    /// Adds a record to its partition's count and checksum.
     pub(super) fn note(&mut self, partition: PartitionId, offset: Offset, value: &[u8]) {
-        // The reader only reads partitions that were written to, so this should not happen.
+        // Ignore an unknown partition. That should not happen, since the reader only reads the
+        // partitions that the benchmark wrote to.
         let Some(sum) = self.0.get_mut(partition.0 as usize) else { return };
         // Hash the offset with the value, so that swapping two values changes the sum.
         let placed = mix(mix(offset.0) ^ u64::from(crc32c(value)));

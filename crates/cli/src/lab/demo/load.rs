@@ -133,7 +133,8 @@ impl Load {
         Ok(())
     }
 
-    /// Like [`Load::join`], and shows the progress on stderr through `step`.
+    /// Like [`Load::join`], but also reports the number of acked records to `step`, which shows the
+    /// progress on stderr.
     pub(super) async fn join_with_progress(&mut self, mut step: Step) -> Result<(), Error> {
         let stats = Arc::clone(&self.stats);
         let report_progress = async {
@@ -177,7 +178,7 @@ struct Source {
     stop: Arc<AtomicBool>,
 }
 
-/// The bookkeeping for a record in flight.
+/// What a producer remembers about a sent record until its ack arrives.
 struct Sent {
     id: RecordId,
     user: u32,

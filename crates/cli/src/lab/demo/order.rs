@@ -69,7 +69,7 @@ impl Orders {
         Order { user, key, value }
     }
 
-    /// The fingerprint that the record with this id must have when it is read.
+    /// The hash of key and value that the record with this id must have when it is read back.
     #[must_use]
     pub fn expected(&self, id: RecordId) -> u64 {
         self.order(id).fingerprint()
@@ -77,7 +77,7 @@ impl Orders {
 }
 
 impl Order {
-    /// The fingerprint of key and value.
+    /// A hash of the order's key and value, which the audit uses to detect changed records.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         fingerprint(&[self.key.as_bytes(), self.value.as_bytes()])

@@ -95,8 +95,9 @@ async fn kill_under_load(
                 last_update = Instant::now();
                 step.reach(stats.acked());
             }
-            // If the producers finish before the thresholds are reached, kill the leader anyway.
-            // The report shows how many records were actually in flight.
+            // Wait until half of the records are acked and enough are in flight. If the producers
+            // finish first, kill the leader anyway: the report shows how many records were actually
+            // in flight.
             let due = stats.acked() >= records / 2 && stats.in_flight(VICTIM) >= in_flight_min;
             due || load.is_done()
         })

@@ -202,7 +202,8 @@ impl LoadStats {
 impl Partition {
     fn ack(&self, now_us: u64) {
         self.acked.fetch_add(1, Ordering::Relaxed);
-        // Concurrent producers may get here out of order, so keep the later time.
+        // Producers run concurrently, so an earlier ack can be recorded after a later one. Use
+        // `fetch_max` so that the time of the last ack never moves back.
         let before = self.last_ack_us.fetch_max(now_us, Ordering::Relaxed);
         let watched_us = self.watched_us.load(Ordering::Relaxed);
         if watched_us != 0 && now_us >= watched_us && before != 0 {

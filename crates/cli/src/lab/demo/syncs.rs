@@ -65,7 +65,9 @@ async fn watch(scrapers: Vec<Scraper>, stop: Arc<Notify>) -> Vec<Count> {
 }
 
 impl Count {
-    /// Records a sample. A counter that decreased means that the broker restarted.
+    /// Records the latest values of a broker's fsync counters. If the number of calls decreased,
+    /// the broker has restarted, so the previous values are added to the totals of its earlier
+    /// runs.
     fn see(&mut self, sample: (u64, u64)) {
         if sample.0 < self.current.0 {
             self.ended.0 += self.current.0;

@@ -32,7 +32,7 @@ pub struct BrokerPorts {
     pub client: u16,
     /// The port for other brokers.
     pub internal: u16,
-    /// For `/metrics`, `/healthz` and `/readyz`.
+    /// The HTTP port, which serves `/metrics`, `/healthz` and `/readyz`.
     pub http: u16,
 }
 
@@ -355,7 +355,8 @@ impl Broker {
         Some(kibibytes * 1024)
     }
 
-    /// Returns a metrics scraper that remains valid across restarts.
+    /// Returns a handle for fetching this broker's metrics. It keeps working after the broker
+    /// restarts.
     #[must_use]
     pub fn scraper(&self) -> Scraper {
         Scraper { broker: self.id, http: self.ports.http_address() }

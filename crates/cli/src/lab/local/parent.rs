@@ -18,7 +18,8 @@ pub fn parent_watch() {
     let watch = || {
         let mut input = std::io::stdin().lock();
         let mut ignored = [0; 64];
-        // Treat both end of file and a read error as the parent having exited.
+        // Block until stdin, a pipe from the parent process, closes. Both end of file and a read
+        // error mean that the parent has exited.
         while matches!(input.read(&mut ignored), Ok(1..)) {}
         warn!("parent process exited, shutting down");
         // Skip the graceful shutdown: no process is waiting for it, and acked records are already

@@ -1,4 +1,4 @@
-//! Free ports on the loopback address.
+//! Finds free ports on the loopback address for the brokers of a local cluster.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, ToSocketAddrs};

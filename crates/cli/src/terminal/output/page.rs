@@ -35,7 +35,8 @@ impl Column {
         self.not_in_plain()
     }
 
-    /// Omits the column from tab-separated output, where scripts rely on the set of columns.
+    /// Omits the column from tab-separated output, so that adding it does not break scripts that
+    /// expect a fixed set of columns.
     #[must_use]
     pub const fn not_in_plain(mut self) -> Self {
         self.plain = false;

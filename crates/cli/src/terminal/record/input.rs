@@ -82,7 +82,8 @@ impl Fields<'_> {
     }
 
     fn value(&self) -> Result<Option<Bytes>, String> {
-        // rpk prints a tombstone by omitting the `value` field.
+        // A missing `value` is normally an error. But rpk (Redpanda's CLI) prints a tombstone that
+        // way, so accept it if the record has the other fields that rpk prints.
         let from_rpk = || self.topic.and(self.partition).and(self.consumed_ms()).is_some();
         match self.value {
             Some(value) => bytes(value),
@@ -97,7 +98,8 @@ impl Fields<'_> {
             return Ok(Some(Timestamp(ms)));
         }
         let text = serde_json::from_str(json).unwrap_or_else(|_| json.to_owned());
-        // A time without a zone would make the file mean different things on different machines.
+        // Require a time zone. Without one, the same input would produce different timestamps on
+        // machines in different zones.
         let rfc_3339 = || {
             let time = text.parse::<jiff::Timestamp>().map_err(|_| {
                 format!(
@@ -118,7 +120,8 @@ fn partition(json: &RawValue) -> Result<PartitionId, String> {
     number.map(PartitionId).map_err(|_| format!("partition {json} is not a partition number"))
 }
 
-/// The bytes of a key or value: a string's text, decoded `{"base64": …}`, or else the JSON itself.
+/// Converts the JSON of a key or value to bytes. A string yields its text, `{"base64": …}` yields
+/// the decoded bytes, `null` yields `None`, and anything else yields its own JSON text.
 fn bytes(json: &RawValue) -> Result<Option<Bytes>, String> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -143,7 +146,7 @@ fn bytes(json: &RawValue) -> Result<Option<Bytes>, String> {
     Ok(Some(bytes.into()))
 }
 
-/// The parser's message without its position.
+/// Returns the message of a JSON parse error without the trailing line and column numbers.
 pub(crate) fn reason(error: &serde_json::Error) -> String {
     let message = error.to_string();
     message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason).to_owned()

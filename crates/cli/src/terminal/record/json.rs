@@ -208,7 +208,8 @@ impl Visitor<'_> for TimeVisitor {
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<ParsedTime, E> {
         match text.parse::<jiff::Timestamp>() {
-            // Require a zone, so that the file means the same on every machine.
+            // This parser requires a time zone, so the timestamp does not depend on the zone of the
+            // machine that reads it.
             Ok(time) => Ok(ParsedTime(Timestamp(time.as_millisecond()))),
             _ => Err(E::custom(format!("{text:?} is not an RFC 3339 time with a zone"))),
         }

@@ -27,7 +27,8 @@ pub(crate) struct Splitter {
 }
 
 impl Splitter {
-    /// Takes line `number` without its line feed, and returns the records that end on it.
+    /// Processes the next line of input, without its line feed, and returns the JSON records that
+    /// the line completes. `number` is its line number.
     pub(crate) fn push(&mut self, number: u64, line: &[u8]) -> Vec<Document> {
         let mut documents = Vec::new();
         for (at, &byte) in line.iter().enumerate() {
@@ -72,7 +73,8 @@ impl Splitter {
         true
     }
 
-    /// Adds `byte` to the open record. Returns `false` if the record cannot be valid any more.
+    /// Adds `byte`, from line `number`, to the unfinished record. Returns `false` if that byte
+    /// makes the record invalid JSON.
     fn take(&mut self, number: u64, byte: u8) -> bool {
         let starts = self.depth == 0;
         if starts {
@@ -85,8 +87,8 @@ impl Splitter {
                 self.depth += 1;
                 true
             }
-            // An opening brace in any other position starts a new record, so the previous record
-            // lacks its closing brace.
+            // A nested object can only follow `:`, `[` or `,`. This brace must therefore start the
+            // next record, which means that the current record lacks its closing brace.
             b'{' => false,
             _ if starts => false,
             b'[' => {

@@ -46,7 +46,7 @@ pub(crate) struct DiskArgs {
 struct Row {
     write_bytes: u32,
     files: u32,
-    /// Whether existing files were overwritten.
+    /// Whether this test overwrote existing files instead of creating new ones.
     recycled: bool,
     /// Bytes written per process.
     bytes: u64,
@@ -60,7 +60,7 @@ struct Row {
 struct Report {
     dir: PathBuf,
     processes: u32,
-    /// The highest throughput of any row.
+    /// The highest per-process throughput of any test, in 10^6 bytes per second.
     mb_per_s: f64,
     best: Row,
     rows: Vec<Row>,
@@ -85,7 +85,8 @@ pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, F
     let work_dir = tempfile::Builder::new().prefix("tidelog-disk-").tempdir_in(&dir);
     let work_dir = work_dir.map_err(|err| failed(&err))?;
     let mut interrupt = Interrupt::listen()?;
-    // An interrupt kills the writers before their directory is removed.
+    // On Ctrl-C, `race` drops the measurement, which kills the writer processes before `work_dir`
+    // is removed.
     let rows =
         interrupt.race(measure(work_dir.path(), args.mib)).await.ok_or_else(interrupted)??;
     work_dir.close().map_err(|err| failed(&err))?;

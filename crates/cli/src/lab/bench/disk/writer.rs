@@ -19,7 +19,8 @@ use crate::terminal::Failure;
 
 /// A fixed seed, so that all processes write the same data.
 const SEED: u64 = 7;
-/// The size of the random data pool. It exceeds the largest write, so consecutive writes differ.
+/// The size of the buffer of random bytes from which each write takes its data. It is larger than
+/// the largest write, so that consecutive writes can have different data.
 const RANDOM_BYTES: usize = 16 << 20;
 
 /// The write pattern of one test.
@@ -59,10 +60,11 @@ pub(crate) struct WriterArgs {
     shape: Shape,
 }
 
-/// Runs one write pass for each line on stdin.
+/// Runs the writer process, which writes all its files once for each line that arrives on stdin.
 pub(crate) fn run(args: &WriterArgs) -> Result<ExitCode, Failure> {
     let written = serve(args);
-    // The parent process removes the enclosing directory, so it also cleans up if this fails.
+    // Remove this process's files. If that fails, the parent process still removes them along with
+    // the enclosing directory.
     let removed = std::fs::remove_dir_all(&args.dir);
     match written.and(removed) {
         Ok(()) => Ok(ExitCode::SUCCESS),

@@ -41,7 +41,7 @@ const CLIENTS: u32 = 2;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to wait for a restarted broker to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
-/// After this many new acks, the partition counts as available again.
+/// The number of new acks that a partition must return before it counts as available again.
 const ACKS: usize = 3;
 /// The maximum lag, in log entries, at which a follower under load counts as in sync.
 const LAG_ENTRIES_MAX: u64 = 64;
@@ -207,7 +207,8 @@ async fn lose_leader(
     })
 }
 
-/// Waits until the partition has acked a few more records.
+/// Waits until the producers have received `ACKS` more acks from partition 0, which shows that it
+/// accepts writes.
 async fn wait_for_acks(ack_times: &AckTimes) -> Result<(), Failure> {
     let goal = ack_times.count() + ACKS;
     let missed = "partition 0 did not ack new records";

@@ -88,7 +88,7 @@ async fn empty_broker(dir: &Path) -> Result<(f64, f64), Failure> {
     Ok((ready_ms, rss_mib))
 }
 
-/// Writes one record at a time.
+/// A producer that sends one record at a time and measures how long its ack takes.
 struct Writer(Producer);
 
 impl Writer {
@@ -102,7 +102,8 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Writes one record to each of `count` unused partitions, spread evenly over the topic.
+    /// Writes one record to each of `count` idle partitions, chosen evenly from across the topic,
+    /// and returns the latency percentiles of those writes.
     async fn first_writes(&self, topic: &Topic, count: u32) -> Result<Percentiles, Failure> {
         self.0.warm_up(&topic.name).await.map_err(failed)?;
         let mut latencies = Latencies::new();

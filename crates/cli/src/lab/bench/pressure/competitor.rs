@@ -42,7 +42,7 @@ pub(super) struct Pressure {
     kind: Kind,
     globals: Globals,
     brokers: Vec<String>,
-    /// The total that this workload has read or written in all rounds.
+    /// Counts the data that this workload has read or written, over all rounds of the benchmark.
     pub(super) counter: Arc<Counter>,
 }
 
@@ -142,7 +142,7 @@ impl Pressure {
     ) -> Result<T, Failure> {
         let ((stop, stopped), (end, mut ended)) = (oneshot::channel(), oneshot::channel());
         let pressure = self.clone();
-        // The receiver is gone after Ctrl-C, so ignore a failed send.
+        // After Ctrl-C, no task waits for the workload's result, so ignore a failure to send it.
         let run_load = move || drop(end.send(pressure.run_until(stopped)));
         let cannot = |err| Failure::because("cannot start a thread", &err);
         thread::Builder::new().name("competitor".to_owned()).spawn(run_load).map_err(cannot)?;
@@ -158,9 +158,11 @@ impl Pressure {
         ended.await.map_err(|_| gone())?.and(done)
     }
 
-    /// Blocks this thread until the sender of `stopped` is dropped.
+    /// Runs the workload on the current thread at the lowest priority, until the sender of
+    /// `stopped` is dropped.
     fn run_until(&self, stopped: oneshot::Receiver<Infallible>) -> Result<(), Failure> {
-        // Linux has a nice value for each thread, see `setpriority(2)`.
+        // On Linux this lowers the priority of only the calling thread, not of the whole process.
+        // See `setpriority(2)`.
         setpriority_process(None, LOWEST_PRIORITY)
             .map_err(|err| Failure::because("cannot lower the thread's priority", &err))?;
         let runtime = Builder::new_current_thread().enable_all().build();

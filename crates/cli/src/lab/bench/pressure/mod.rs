@@ -112,7 +112,8 @@ struct Beside {
     p99_ratio: f64,
 }
 
-/// The latencies of each round for one competing workload. Holds at least one round.
+/// The produce latencies measured while one competing workload ran, with one histogram per round.
+/// Holds at least one round.
 #[derive(Clone, Default)]
 struct Rounds(Vec<Latencies>);
 
@@ -184,7 +185,8 @@ async fn measure(globals: &Globals, args: &PressureArgs, dir: &Path) -> Result<R
     })
 }
 
-/// Runs the light foreground load once, and returns its latencies.
+/// Runs one round of the light produce load that the benchmark measures, and returns its ack
+/// latencies.
 async fn run_foreground(
     globals: &Globals,
     args: &PressureArgs,
