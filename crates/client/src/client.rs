@@ -10,7 +10,8 @@ use crate::{
     ProducerBuilder, ReaderBuilder, RunnerBuilder,
 };
 
-/// The lower bound of the metadata age, so that refreshes cannot run in a tight loop.
+/// The shortest interval between periodic metadata refreshes that a user can set. It keeps
+/// refreshes from running in a tight loop.
 const METADATA_AGE_MIN: Duration = Duration::from_millis(100);
 
 /// A handle to a cluster. Clones are cheap, and share the connections and the metadata cache.
@@ -46,8 +47,8 @@ impl Client {
         ConsumerBuilder::new(Arc::clone(&self.cluster), group.into())
     }
 
-    /// Returns a builder for a runner that joins `group` and calls `handler` for each record in
-    /// `topics`.
+    /// Returns a builder for a runner: a managed consumer that joins `group` and calls `handler`
+    /// for each record in `topics`.
     pub fn run<T: IntoTopicName>(
         &self,
         group: impl Into<String>,

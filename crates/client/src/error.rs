@@ -132,7 +132,7 @@ impl Error {
         matches!(self.kind(), Kind::Retry | Kind::Redirect)
     }
 
-    /// Returns whether the component that failed is now unusable.
+    /// Returns whether the producer, consumer or reader that got this error is now unusable.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         self.kind() == Kind::Fatal
@@ -266,7 +266,7 @@ fn listed(tried: &[Attempt]) -> String {
     attempts.collect::<Vec<_>>().join(", ")
 }
 
-/// Names the broker at `address` in a message.
+/// Returns the words that refer to the broker at `address` in an error message.
 fn broker(address: &str) -> String {
     match address {
         crate::cluster::ANY_BROKER => "a broker".to_owned(),

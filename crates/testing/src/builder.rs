@@ -99,7 +99,7 @@ async fn configs(brokers: u32, kafka: bool, dir: &TempDir) -> io::Result<Vec<Set
         config.listener.http.bind = at(id, 2);
         config.kafka.bind = kafka.then(|| at(id, 3));
         config.storage.flush_threads = 2;
-        // Tests must also work on a disk that is nearly full.
+        // Require no minimum of free disk space, so that tests also pass on a nearly full disk.
         config.storage.free_min = ByteSize(0);
         config.storage.read_threads = 1;
         config.storage.tail_cache = ByteSize::mib(8);

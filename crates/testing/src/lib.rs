@@ -74,7 +74,7 @@ pub enum Error {
     NotReady {
         /// The broker id.
         broker: u32,
-        /// What the broker is waiting for.
+        /// What the broker is still waiting for before it can serve requests.
         reason: String,
     },
     /// A port, a directory or a thread could not be allocated.
@@ -86,7 +86,8 @@ pub enum Error {
 #[derive(Debug)]
 pub struct Cluster {
     slots: Vec<BrokerSlot>,
-    /// Deleted after the brokers have stopped.
+    /// The temporary directory with all brokers' data. It is deleted when the cluster is dropped,
+    /// after the brokers have stopped.
     _dir: TempDir,
 }
 

@@ -15,7 +15,8 @@ const WORKER_THREADS: usize = 2;
 /// finish their current work.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The interval between attempts to start a broker.
+/// How long to wait before trying again to start a broker whose directory lock or ports are still
+/// in use.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running broker.
@@ -26,7 +27,8 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Starts a broker; it may not be ready yet.
+    /// Starts a broker on a new Tokio runtime. It may not be ready to serve requests yet when this
+    /// returns.
     pub(crate) async fn start(config: &Settings) -> Result<Self, Error> {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(WORKER_THREADS)
@@ -63,8 +65,8 @@ impl Running {
     /// Aborts all of the broker's tasks, which closes its sockets.
     pub(crate) fn kill(self) {
         let Self { broker, runtime } = self;
-        // Shut down the runtime first. If its tasks were still running, dropping the broker would
-        // transfer its leaderships.
+        // Shut down the runtime before dropping the broker. Otherwise, the drop would make the
+        // broker transfer its partition leaderships, which a crashed broker cannot do.
         runtime.shutdown_background();
         drop(broker);
     }

@@ -39,9 +39,9 @@ pub struct PlannedMove {
 pub struct PlannedLoad {
     /// The broker.
     pub broker: BrokerId,
-    /// The number of replicas, before and after.
+    /// The number of replicas on the broker, before and after the rebalance.
     pub replicas: (u64, u64),
-    /// The total log size in bytes, before and after.
+    /// The total size in bytes of the broker's logs, before and after the rebalance.
     pub log_bytes: (u64, u64),
     /// The number of partitions that have this broker as their preferred leader, before and after
     /// the rebalance.

@@ -58,9 +58,9 @@ pub struct BrokerDescription {
 pub struct BrokerSoftware {
     /// The release version.
     pub version: String,
-    /// The commit that it was built from, or `unknown`.
+    /// The Git commit that the broker's binary was built from, or `unknown`.
     pub commit: String,
-    /// The feature levels that it supports.
+    /// The feature levels (like Kafka's `metadata.version`) that the broker's binary supports.
     pub levels: FeatureLevels,
 }
 
@@ -122,7 +122,8 @@ impl From<v1::BrokerSoftware> for BrokerSoftware {
     }
 }
 
-/// Converts a feature level from the wire. Brokers that predate feature levels send 0.
+/// Converts a feature level (like Kafka's `metadata.version`) from a broker's response. Brokers
+/// that predate feature levels send 0.
 fn level(wire: u32) -> FeatureLevel {
     if wire == 0 { FeatureLevel::FIRST } else { FeatureLevel(wire) }
 }

@@ -12,7 +12,7 @@ use super::{Admin, ResponseFuture, ResultsFuture, admin, pending_items};
 use crate::Error;
 use crate::cluster::{ANY_BROKER, Backoff, best_error};
 
-/// The timeout per broker, after which the client tries the next one.
+/// How long the client waits for one broker to respond before it tries the next broker.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Admin {

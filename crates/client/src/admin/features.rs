@@ -1,4 +1,5 @@
-//! Finalizes a rolling upgrade by raising the cluster's feature level.
+//! Finalizes a rolling upgrade by raising the cluster's feature level, which is like Kafka's
+//! `metadata.version`.
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
@@ -7,7 +8,8 @@ use tidelog_types::FeatureLevel;
 use super::Admin;
 use crate::Error;
 
-/// The result of raising the feature level, or of a dry run.
+/// The result of raising the cluster's feature level. After a dry run, it describes the change that
+/// would be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finalized {

@@ -20,7 +20,8 @@ pub enum GroupState {
     Empty,
     /// A rebalance is in progress: at least one partition is moving to a new owner.
     Reconciling,
-    /// Every member owns its target assignment.
+    /// No rebalance is in progress: every member owns the partitions that the coordinator has
+    /// chosen for it.
     Stable,
 }
 
@@ -84,7 +85,8 @@ pub struct MemberDescription {
 pub struct OwnedPartition {
     /// The partition.
     pub partition: TopicPartition,
-    /// The epoch in which the partition was assigned to the member.
+    /// The epoch in which the coordinator assigned the partition to the member. It tells this
+    /// assignment apart from earlier assignments of the same partition.
     pub granted_epoch: u32,
     /// Whether the coordinator has revoked the partition and is waiting for the member to release
     /// it.
@@ -115,7 +117,8 @@ pub struct GroupLag {
     /// How many retained records the group has not committed. In a compacted topic this is an upper
     /// bound, because it includes offsets whose records were compacted away.
     pub records: u64,
-    /// How many records retention or a trim deleted before the group committed them.
+    /// How many records were deleted, by retention or on an operator's request, before the group
+    /// committed their offsets.
     pub deleted_records: u64,
     /// The age of the first record at or after the committed offset, by its append time. Zero if
     /// the group has caught up, and `None` if retention has deleted that record.

@@ -20,9 +20,10 @@ use crate::group::{
 };
 use crate::{Error, Position};
 
-/// The timeout per broker for listing groups. The broker has to query every coordinator.
+/// How long the client waits for one broker to list the consumer groups. That broker has to query
+/// every group coordinator.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most partitions in one request.
+/// The maximum number of partitions that the client puts in one request to a group coordinator.
 const ITEMS_MAX: usize = 10_000;
 
 impl Admin {
@@ -75,9 +76,9 @@ impl Admin {
         let mut items = Vec::new();
         for partition in &partitions {
             let next = partition.committed.as_ref().map_or(Offset::ZERO, |it| it.offset);
-            // Look up the append time of the group's next record before the high watermark. In the
-            // opposite order, a record appended between the two lookups would show a lag in seconds
-            // although the lag in records is zero.
+            // Order matters: first look up when the group's next record was appended, then the high
+            // watermark. In the opposite order, a record appended between the two lookups would
+            // make the group appear to lag in time although it lags by zero records.
             let asked = [OffsetAt::Offset(next), OffsetAt::Earliest, OffsetAt::Latest];
             items.extend(asked.map(|at| (partition.partition.clone(), at)));
         }
@@ -221,8 +222,8 @@ impl Admin {
             offset: offset.to_wire(),
         });
         let group_id = calls.group().to_string();
-        // Retries reuse the id, so the coordinator applies the reset once even if a response is
-        // lost.
+        // Every retry sends the same `seek_id`, so the coordinator resets the offsets only once
+        // even if a response is lost.
         let seek_id = crate::group::uuid(self.cluster.environment());
         let request = v1::SeekGroupRequest { group_id, targets: targets.collect(), seek_id };
         let call = |channel| {
@@ -304,7 +305,8 @@ impl Admin {
         let mut ids = HashMap::new();
         for partition in &partitions {
             if !ids.contains_key(&partition.topic) {
-                // Ignore lookup errors: the coordinator rejects each unknown topic individually.
+                // If the topic id cannot be looked up, send an empty one instead of failing the
+                // whole call. The coordinator returns a separate error for each unknown topic.
                 let id =
                     self.cluster.topic(&partition.topic).await.map(|description| description.id);
                 ids.insert(partition.topic.clone(), id.unwrap_or_default());

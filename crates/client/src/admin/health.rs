@@ -79,8 +79,8 @@ pub struct BrokerOutage {
     pub broker: BrokerId,
     /// How long the controller has seen the broker as down. The outage may have started earlier.
     pub gone: Option<Duration>,
-    /// The time until its replicas are rebuilt on other brokers. Zero means now, and `None` means
-    /// that no rebuild is scheduled.
+    /// The time until the dead broker's replicas are rebuilt on other brokers. Zero means now, and
+    /// `None` means that no rebuild is scheduled.
     pub rebuild_in: Option<Duration>,
     /// Whether the broker is draining.
     pub draining: bool,
@@ -89,9 +89,11 @@ pub struct BrokerOutage {
     /// The number of partitions whose replica is still being moved off this broker: the partition
     /// was reassigned, but the broker has not been removed from its Raft group yet.
     pub moving: u32,
-    /// The brokers that would receive its replicas, with the number that each would receive.
+    /// The brokers on which the dead broker's replicas would be rebuilt, each with the number of
+    /// replicas that it would receive.
     pub rebuilt_on: Vec<(BrokerId, u32)>,
-    /// The number of replicas that no live broker can accept.
+    /// The number of the dead broker's replicas that cannot be rebuilt because no live broker can
+    /// accept them.
     pub without_place: u32,
     /// The number of replicas that cannot move because their partition has lost its quorum.
     pub without_quorum: u32,

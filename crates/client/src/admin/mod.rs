@@ -67,7 +67,8 @@ pub use crate::deprecated::{
 use crate::Error;
 use crate::cluster::{ANY_BROKER, Backoff, Cluster, RESPONSE_BYTES_MAX};
 
-/// The result of each item in a request, paired with the item's key.
+/// The results of a request for several items, such as topics or partitions. Each result is paired
+/// with the key that identifies its item.
 pub type PerItem<K, T> = Vec<(K, Result<T, Error>)>;
 
 /// A pending response with one result per item, in request order.
@@ -193,7 +194,8 @@ impl Admin {
         }
         let leader = metadata.leader(&partition.topic, partition.partition);
         let avoid = leader.as_ref().map(|leader| &*leader.address);
-        // If the refresh fails, the next attempt reports the error.
+        // Ignore a failed metadata refresh. If the problem persists, the next attempt to send the
+        // request reports it.
         let _ = self.cluster.refresh(&partition.topic, avoid).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Looks up offsets by position or by timestamp.
+//! Looks up a partition's earliest offset, its latest offset, or the offset for a timestamp.
 
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ type DescribedRaft = Option<v1::describe_partition_raft_result::Result>;
 pub struct RaftDescription {
     /// The broker that served this request.
     pub answered_by: BrokerId,
-    /// Whether that broker is the leader.
+    /// Whether the broker that served this request is the partition's leader.
     pub leads: bool,
     /// The current leader, if known.
     pub leader: Option<BrokerId>,

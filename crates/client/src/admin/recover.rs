@@ -13,7 +13,8 @@ use crate::Error;
 /// broker times out first and can report partial results.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// The result of an unsafe recovery, or of a dry run.
+/// The result of an unsafe recovery, which restarts Raft groups that have lost their quorum from a
+/// surviving replica. After a dry run, it describes what would be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnsafeRecovery {
@@ -40,7 +41,7 @@ pub struct RecoveredGroup {
     /// The index of the log entry that restarted the Raft group from the surviving replica, or
     /// `None` if the group has not been recovered.
     pub recovered_at: Option<LogIndex>,
-    /// Why the Raft group was not recovered, if it was not.
+    /// The reason why the Raft group was not recovered, if there is one.
     pub refusal: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Inspects and scrubs the replicas on one broker.
+//! Inspects the replicas on one broker, and scrubs them (verifies all of their checksums).
 
 use std::time::Duration;
 

@@ -26,7 +26,7 @@ pub struct CanStop {
 pub struct StopRisk {
     /// The partition, or `None` for the metadata Raft group.
     pub partition: Option<TopicPartition>,
-    /// Why the broker is needed, in one line.
+    /// A one-line explanation of why this Raft group needs the broker to keep running.
     pub reason: String,
 }
 

@@ -161,7 +161,7 @@ pub enum ConfigSource {
     Default,
     /// A cluster-wide topic default.
     Cluster,
-    /// An override on the topic.
+    /// The value is set on the topic itself, and overrides the default.
     Topic,
 }
 
@@ -181,7 +181,7 @@ impl TopicDescription {
     #[must_use]
     pub fn replication_factor(&self) -> u32 {
         let replicas = self.partitions.iter().map(|partition| partition.replicas.len());
-        // The cast is safe: a partition has at most 15 replicas.
+        // The cast to `u32` cannot overflow: a partition has at most 15 replicas.
         replicas.max().unwrap_or_default() as u32
     }
 

@@ -23,7 +23,7 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The size limit of messages that carry batches: the largest batch that a topic can allow (16
 /// MiB), plus the rest of a fetch response.
 pub(crate) const BATCH_MESSAGE_BYTES_MAX: usize = 25 << 20;
-/// The size limit of all other responses.
+/// The size limit of gRPC responses that carry no record batches.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 pub(super) fn endpoint(address: &str, client_id: &str) -> Result<Endpoint, Error> {

@@ -12,7 +12,8 @@ use tonic::{Response, Status};
 use super::{Backoff, Cluster, best_error};
 use crate::Error;
 
-/// The broker that responded last. It is tried first, because it is probably still alive.
+/// Remembers which broker last responded. The next request tries that broker first, because it is
+/// probably still alive.
 #[derive(Debug, Default)]
 pub(crate) struct PreferredBroker(Mutex<Option<String>>);
 

@@ -91,8 +91,10 @@ impl Metadata {
         known.brokers = named.map(|broker| (broker.id, broker.address.clone())).collect();
     }
 
-    /// Merges a topic description into the cache. If two topics have the same name, the newer one
-    /// wins. If two leaders conflict, the higher epoch wins.
+    /// Merges a broker's description of a topic into the cache. If the cache has a different topic
+    /// of the same name (the topic was re-created), it keeps the one created later, unless a broker
+    /// has rejected the cached topic's id. For each partition, it keeps the leader with the higher
+    /// leader epoch.
     pub(crate) fn update_topic(&self, topic: &TopicName, described: v1::TopicDescription) {
         let mut known = self.known.locked();
         let Cache { brokers, topics, .. } = &mut *known;
@@ -154,8 +156,8 @@ fn leader(hint: v1::LeaderHint, brokers: &BTreeMap<u32, String>) -> Option<Leade
 
 fn take_newer(slot: &mut Option<Leader>, leader: Leader) -> bool {
     let newer = slot.as_ref().is_none_or(|known| {
-        // Also accept the same leader and epoch at a new address: the broker has restarted
-        // elsewhere.
+        // A higher leader epoch is newer. So is the same leader and epoch at a different address,
+        // which means that the broker has restarted at that address.
         known.epoch < leader.epoch
             || (known.epoch == leader.epoch
                 && known.broker == leader.broker

@@ -89,8 +89,8 @@ pub(crate) fn metadata_client(channel: Channel) -> MetadataServiceClient<Channel
     MetadataServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
-/// Sends `DescribeCluster` to one broker. If the broker has not joined a cluster yet, returns a
-/// retriable error so that the caller tries another broker.
+/// Sends `DescribeCluster` to one broker. If that broker has not joined a cluster yet, this returns
+/// a retriable error so that the caller tries another broker.
 async fn describe(channel: Channel) -> Result<Response<DescribeClusterResponse>, Status> {
     let described = metadata_client(channel).describe_cluster(DescribeClusterRequest {}).await?;
     if described.get_ref().cluster_id.is_empty() {
@@ -339,13 +339,13 @@ pub(crate) struct Backoff {
 impl Backoff {
     const MIN: Duration = Duration::from_millis(20);
 
-    /// The backoff for finding a leader. Elections take a few hundred milliseconds, and polling is
-    /// cheap.
+    /// Returns the backoff to use while looking for a partition's leader. It stays short, because
+    /// an election takes only a few hundred milliseconds and metadata requests are cheap.
     pub(crate) const fn short() -> Self {
         Self { next: Self::MIN, max: Duration::from_millis(100) }
     }
 
-    /// The backoff for all other retries.
+    /// Returns the backoff for retries that are not waiting for a partition's leader to be found.
     pub(crate) const fn long() -> Self {
         Self { next: Self::MIN, max: Duration::from_millis(200) }
     }

@@ -19,14 +19,14 @@ use super::{Backoff, Cluster, TopicMetadata, metadata_client, unreachable};
 use crate::Error;
 use crate::error::BrokerError;
 
-/// The number of brokers queried in parallel.
+/// How many brokers a metadata refresh queries in parallel.
 const PARALLEL_REQUESTS: usize = 3;
 /// How long to wait for the other brokers after the first response. Their metadata may be newer.
 const GRACE: Duration = Duration::from_millis(20);
-/// The timeout per broker.
+/// How long a metadata refresh waits for each broker to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The delays before retrying an unknown topic or partition. Lagging brokers may not know a new one
-/// yet.
+/// The delays before each repeated lookup of a topic or partition that brokers reported as unknown.
+/// It may have just been created, and their metadata may not include it yet.
 const UNKNOWN_RETRIES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(200)];
 
 /// After a metadata refresh, the client waits this many times as long as the refresh took before it

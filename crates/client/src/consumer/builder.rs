@@ -240,7 +240,8 @@ impl ConsumerBuilder {
         Ok(())
     }
 
-    /// How long a listener may wait for work in progress when partitions are revoked.
+    /// Returns how long a rebalance listener may wait for records that are still being processed
+    /// when their partitions are revoked. This is half of the rebalance timeout.
     pub(crate) fn drain_timeout(&self) -> Duration {
         self.config.rebalance_timeout / 2
     }

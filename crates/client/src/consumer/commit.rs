@@ -1,4 +1,5 @@
-//! Commits offsets under the current member epoch, and retries if the epoch changes meanwhile.
+//! Commits a consumer's offsets. Each commit carries the member epoch (KIP-848), and is retried if
+//! a rebalance changes that epoch while the commit is in flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,7 @@ impl Commit {
     }
 }
 
-/// The commits that must be retried after one attempt.
+/// The result of one commit attempt: the offsets that must be sent again, and why.
 struct Remaining {
     again: Vec<Commit>,
     /// Whether the coordinator rejected the member epoch as stale.
@@ -156,7 +157,7 @@ impl Core {
     }
 }
 
-/// Records `error` unless there is an earlier one.
+/// Stores `error` in `outcome`, unless `outcome` already holds an earlier error.
 fn fail(outcome: &mut Result<(), CommitError>, error: CommitError) {
     if outcome.is_ok() {
         *outcome = Err(error);

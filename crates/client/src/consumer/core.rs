@@ -19,7 +19,8 @@ use crate::fetch::{Credit, FetchPosition, Fetcher, Source};
 use crate::group::GroupClient;
 use crate::{Error, Position};
 
-/// The consumer's shared state. Only the membership task adds and removes owned partitions.
+/// The state shared by a consumer and its background tasks. Only the task that manages the group
+/// membership adds and removes owned partitions.
 pub(super) struct Core {
     pub(super) cluster: Arc<Cluster>,
     pub(super) config: Config,
@@ -38,7 +39,8 @@ pub(super) struct Core {
 
 struct State {
     member: Option<Member>,
-    /// The latest target assignment from the coordinator.
+    /// The partitions that the coordinator wants this member to own (the target assignment), as of
+    /// the latest heartbeat response.
     target: Option<Arc<TargetAssignment>>,
     owned: BTreeMap<TopicPartition, Arc<Cursor>>,
     /// For each partition that this member has released: the epoch in which it had been assigned,
@@ -57,7 +59,8 @@ pub(super) struct Member {
     pub(super) epoch: u32,
 }
 
-/// The difference between the owned partitions and the target assignment.
+/// The difference between the partitions that the member owns and those that the coordinator wants
+/// it to own (the target assignment).
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// The version number of the target assignment that was compared.
@@ -185,7 +188,8 @@ impl Core {
         self.credit.divide(self.config.buffer_bytes, state.owned.len());
     }
 
-    /// Clears the membership and the assignment, and returns the partitions that were lost.
+    /// Forgets the member id and gives up all owned partitions without committing their offsets.
+    /// Returns those partitions.
     pub(super) fn lose_all(&self) -> Vec<TopicPartition> {
         let mut state = self.state.locked();
         (state.member, state.target) = (None, None);
@@ -218,8 +222,8 @@ impl Core {
         new
     }
 
-    /// Emits a stream for each new partition that has none yet, if the application uses partition
-    /// streams.
+    /// If the application reads through one stream per partition, gives it a `PartitionStream` for
+    /// each partition in `cursors` that has none yet.
     pub(super) fn emit_streams(&self, cursors: &[Arc<Cursor>]) {
         let state = self.state.locked();
         let is_new = |cursor: &&Arc<Cursor>| !cursor.has_stream.load(Ordering::Relaxed);
@@ -253,14 +257,16 @@ impl Core {
         self.begin_from(cursor, start, false);
     }
 
-    /// Like [`Core::begin`]. With `or_later`, skips ahead if retention has just deleted `start`.
+    /// Like [`Core::begin`]. If `or_later` is set and retention has just deleted the record at
+    /// `start`, reading begins at the log start offset instead of failing.
     pub(super) fn begin_from(&self, cursor: &Arc<Cursor>, start: FetchPosition, or_later: bool) {
         let (source, credit) = (Arc::clone(&self.source), self.credit.clone());
         let task = read(source, credit, Arc::clone(cursor), start, or_later);
         cursor.begin(start, || tokio::spawn(task).abort_handle());
     }
 
-    /// Switches to one stream per partition, and returns the channel that emits the streams.
+    /// Switches the consumer from one merged stream of records to one stream per partition. Returns
+    /// the channel on which the application receives those streams.
     pub(super) fn split(&self) -> mpsc::UnboundedReceiver<Event> {
         let (events, receiver) = mpsc::unbounded_channel();
         let mut state = self.state.locked();
@@ -277,7 +283,7 @@ impl Core {
         self.send(Event::Failed(error));
     }
 
-    /// Tells the application that the consumer has ended.
+    /// Tells the application that the consumer has stopped and will deliver no more records.
     pub(super) fn finish(&self) {
         self.send(Event::Ended);
     }

@@ -24,7 +24,7 @@ use crate::{ReadPosition, ReadRecord};
 /// The stages in the life of a partition's cursor. A cursor never returns to an earlier stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    /// The start offset is not known yet.
+    /// The consumer does not know yet at which offset to start reading the partition.
     Starting,
     /// Records are being delivered.
     Delivering,
@@ -45,7 +45,7 @@ pub(super) struct Cursor {
     pub(super) topic_id: String,
     pub(super) granted_epoch: u32,
     state: Mutex<State>,
-    /// Wakes the partition's stream, if it has one.
+    /// Wakes the application's task that polls this partition's `PartitionStream`, if there is one.
     waker: AtomicWaker,
     /// Whether the application was already given a partition stream that reads from this cursor.
     pub(super) has_stream: AtomicBool,
@@ -73,7 +73,8 @@ struct State {
     high_watermark: Option<Offset>,
     /// The position after the last fetched record.
     fetched: FetchPosition,
-    /// Whether the fetcher's last error was retriable.
+    /// Whether the task that fetches this partition stopped with a retriable error, and so should
+    /// be restarted.
     retry: bool,
     fetcher: Option<AbortHandle>,
     /// The time from which the processing deadline is measured: when the application last marked a
@@ -81,7 +82,8 @@ struct State {
     progress: Instant,
 }
 
-/// An entry in the delivery queue.
+/// An entry in a partition's queue for the application: the records of one fetch response, or an
+/// error.
 enum Entry {
     Records { records: vec::IntoIter<ReadRecord>, _read: Reservation },
     Failure(ConsumeError),
@@ -116,7 +118,8 @@ impl Cursor {
         Self { partition, topic_id, granted_epoch, state, waker, has_stream }
     }
 
-    /// Ends this cursor for a seek, and returns a new one for the same assignment of the partition.
+    /// Ends this cursor because the application seeks, and returns an empty cursor to replace it.
+    /// The consumer keeps its ownership of the partition.
     pub(super) fn again(&self) -> Self {
         let (partition, topic_id) = (self.partition.clone(), self.topic_id.clone());
         let mut old = self.state.locked();
@@ -134,7 +137,8 @@ impl Cursor {
         new
     }
 
-    /// Starts delivery at `start`. `read` spawns the fetcher task.
+    /// Starts delivering records from position `start`. It calls `read` to spawn the task that
+    /// fetches them from the leader.
     pub(super) fn begin(&self, start: FetchPosition, read: impl FnOnce() -> AbortHandle) {
         let mut state = self.state.locked();
         if state.phase == Phase::Starting {
@@ -239,7 +243,8 @@ impl Cursor {
         state.phase == Phase::Delivering && !state.marks.is_done()
     }
 
-    /// Returns the time from which the processing deadline is measured.
+    /// Returns when the application last made progress in this partition. The processing deadline
+    /// (like Kafka's `max.poll.interval.ms`) is measured from that time.
     pub(super) fn progress(&self) -> Instant {
         self.state.locked().progress
     }
@@ -253,14 +258,16 @@ impl Cursor {
         }
     }
 
-    /// Returns the number of records that are not yet delivered.
+    /// Returns the number of offsets between the next record to deliver and the high watermark, or
+    /// `None` if either is unknown.
     pub(super) fn lag(&self) -> Option<u64> {
         let state = self.state.locked();
         let next = (state.phase > Phase::Starting).then(|| state.marks.next())?;
         Some(state.high_watermark?.0.saturating_sub(next.0))
     }
 
-    /// Queues an error behind the buffered records.
+    /// Queues an error for the application, which receives it after the records that are already
+    /// buffered.
     pub(super) fn fail(self: &Arc<Self>, error: ConsumeError) {
         let mut state = self.state.locked();
         if state.phase < Phase::Stopped {

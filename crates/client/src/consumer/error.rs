@@ -18,7 +18,8 @@ pub enum ConsumeError {
     /// A partition cannot be read.
     #[error(transparent)]
     Partition(#[from] ReadError),
-    /// A partition has no committed offset, and the start policy is `StartPolicy::Error`.
+    /// The group has no committed offset for a partition, and the consumer is configured with
+    /// `StartPolicy::Error` (like Kafka's `auto.offset.reset=none`).
     #[error("group {group} has no committed offset for {partition}")]
     NoOffset {
         /// The group.
@@ -164,8 +165,8 @@ impl CommitError {
         matches!(self.kind(), Kind::Retry | Kind::Redirect)
     }
 
-    /// Returns whether the cause is fatal. Use the next `recv`, not this, to find out whether the
-    /// consumer is still usable.
+    /// Returns whether the error that made the commit fail is fatal. This does not tell you whether
+    /// the consumer is still usable: the result of its next `recv` does.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         self.kind() == Kind::Fatal

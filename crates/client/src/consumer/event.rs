@@ -18,7 +18,7 @@ pub(super) enum Event {
     Ended,
 }
 
-/// How a partition signals that it has records.
+/// How a partition tells the application's side of the consumer that it has records to deliver.
 #[derive(Clone, Debug)]
 pub(super) enum Notifier {
     /// The partition sends an event to the consumer, which merges the records of all partitions.
@@ -27,7 +27,7 @@ pub(super) enum Notifier {
     Stream,
 }
 
-/// The result of polling a partition's cursor.
+/// The result of trying to take the next record from a partition's buffer.
 pub(super) enum Taken {
     Record(ConsumerRecord),
     Failure(ConsumeError),

@@ -1,4 +1,5 @@
-//! Builds heartbeat requests, and decodes the target assignment from their responses.
+//! Builds heartbeat requests, and decodes from their responses which partitions the coordinator
+//! wants this member to own (the target assignment).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,11 +18,14 @@ use crate::cluster::ANY_BROKER;
 use crate::fetch::FetchPosition;
 use crate::group::{CommittedOffset, partition};
 
-/// The longest time that the coordinator may hold a heartbeat while waiting for a change.
+/// The longest time that the coordinator may delay its response to a heartbeat while it waits for
+/// the member's assignment to change.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// The longest time to wait for a response beyond the heartbeat's `max_wait_ms`.
+/// The maximum extra time, on top of a heartbeat's `max_wait_ms`, that the client waits for the
+/// response.
 const GRACE_MAX: Duration = Duration::from_millis(1_500);
-/// The backoff after a heartbeat that failed, or that returned early without a change.
+/// The delay before the next heartbeat if the last one failed, or was a long poll that returned
+/// almost at once with an unchanged assignment. It prevents a tight loop.
 const HEARTBEAT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The member's target assignment.
@@ -53,7 +57,8 @@ pub(super) enum HeartbeatMode {
     Wait,
 }
 
-/// The state carried from one heartbeat to the next.
+/// Builds a member's heartbeat requests, and keeps the state that carries over from one to the
+/// next.
 #[derive(Debug)]
 pub(super) struct Heartbeater {
     member_id: String,
@@ -73,7 +78,8 @@ pub(super) struct Heartbeater {
     acknowledging: Option<u64>,
     /// When the in-flight heartbeat was created, if it is a long poll.
     waiting_since: Option<Instant>,
-    /// Whether the next heartbeat must back off first.
+    /// Whether the next heartbeat must wait for `HEARTBEAT_BACKOFF` before it is sent, because the
+    /// last one failed or returned early without a change.
     early: bool,
 }
 
@@ -107,7 +113,8 @@ impl Heartbeater {
         self.acknowledge = self.acknowledge.max(Some(revision));
     }
 
-    /// Returns whether the in-flight heartbeat can safely be replaced by a new one.
+    /// Returns whether the heartbeat in flight can be abandoned for a new one. It cannot while it
+    /// confirms that revoked partitions were released.
     pub(super) fn may_interrupt(&self) -> bool {
         self.acknowledging.is_none()
     }
@@ -147,7 +154,8 @@ impl Heartbeater {
         .boxed()
     }
 
-    /// Records the response to the in-flight heartbeat.
+    /// Updates the state for the next heartbeat from `target`, the assignment in the coordinator's
+    /// response.
     pub(super) fn on_response(&mut self, target: &TargetAssignment) {
         self.subscription = None;
         self.acknowledging = None;

@@ -17,14 +17,15 @@ pub(super) struct Marks {
     /// The lowest range of unprocessed offsets. It is kept outside the map, so that the common case
     /// of processing records in order is cheap.
     front: Range<u64>,
-    /// The remaining ranges, as a map from start to exclusive end.
+    /// The ranges of unprocessed offsets above `front`, as a map from each range's start to its
+    /// exclusive end.
     behind: BTreeMap<u64, u64>,
     /// The offset after the last delivered record, and after any compacted offsets that follow it.
     next: u64,
 }
 
 impl Marks {
-    /// Starts tracking at offset `next`.
+    /// Creates an empty tracker for a partition whose next record to deliver is at offset `next`.
     pub(super) fn new(next: Offset) -> Self {
         Self { front: next.0..next.0, behind: BTreeMap::new(), next: next.0 }
     }

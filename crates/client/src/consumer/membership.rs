@@ -31,16 +31,18 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// coordinator may not know the member at all.
 const UNCONFIRMED_LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Returns the result of closing to the caller of `Consumer::close`.
+/// The channel on which the caller of `Consumer::close` receives its result.
 pub(super) type Closed = oneshot::Sender<Result<(), CommitError>>;
 
 /// Why a membership ended.
 enum End {
     /// The consumer was closed or dropped, and has released all partitions.
     Closed(Result<(), CommitError>),
-    /// The coordinator removed the member.
+    /// The coordinator removed the member from the group, for example because its session timed
+    /// out.
     Expired,
-    /// The application missed the processing deadline.
+    /// The application had unprocessed records, and marked none as processed within the processing
+    /// deadline (like Kafka's `max.poll.interval.ms`).
     Overdue(Duration),
     /// The coordinator rejected the member, for example because another one took its instance id.
     Refused(Error),
@@ -148,15 +150,16 @@ fn not_committed(
     uncommitted.map_or(Ok(()), |partition| Err(error(partition)))
 }
 
-/// Leaves the group. A static member stays, so that its replacement can take over its partitions.
+/// Tells the coordinator that the member leaves the group. Does nothing for a static member, so
+/// that a restarted consumer with the same instance id can take over its partitions.
 async fn leave(core: &Core, member: Option<Member>) -> Result<(), CommitError> {
     let Some(member) = member.filter(|_| core.config.instance_id.is_none()) else { return Ok(()) };
     let left = core.calls.leave(member.id, LEAVE_TIMEOUT).await;
     left.map_err(|error| CommitError::Leave(Box::new(error)))
 }
 
-/// Leaves after a join that got no response, because the coordinator may still have added the
-/// member.
+/// Tries to leave the group although the request to join it got no response. The coordinator may
+/// have added the member anyway.
 async fn leave_unconfirmed(core: &Core, id: &str) {
     let member = Member { id: id.to_owned(), epoch: 0 };
     let left = timeout(UNCONFIRMED_LEAVE_TIMEOUT, leave(core, Some(member))).await;
@@ -250,7 +253,8 @@ impl<'a> Membership<'a> {
         self.heartbeater.next(&self.core, self.target.as_deref(), mode)
     }
 
-    /// Returns the next job to run: closing, or reconciling a new target assignment.
+    /// Returns the next job to run, if any: releasing all partitions because the consumer is
+    /// closing, or applying a new assignment from the coordinator.
     fn next_work(&self) -> Option<BoxFuture<'static, Step>> {
         let core = Arc::clone(&self.core);
         if self.is_closing {

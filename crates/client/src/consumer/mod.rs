@@ -94,7 +94,7 @@ pub struct PartitionLag {
 pub struct Consumer {
     core: Arc<Core>,
     events: mpsc::UnboundedReceiver<Event>,
-    /// The partition that is currently being delivered.
+    /// The partition whose buffered records the application is currently receiving.
     current: Option<Arc<Cursor>>,
     close: oneshot::Sender<Closed>,
     ended: bool,
@@ -126,7 +126,8 @@ impl Consumer {
         if max == 0 {
             return Ok(Some(Vec::new()));
         }
-        // The timeout cannot lose records, because `poll_batch` removes them only when it is ready.
+        // A timeout cannot lose records: `poll_batch` takes records out of the buffer only in the
+        // call that returns them.
         let batch = std::future::poll_fn(|cx| self.poll_batch(cx, max));
         timeout(wait, batch).await.unwrap_or_else(|_| Ok(Some(Vec::new())))
     }
@@ -316,8 +317,8 @@ impl Consumer {
     pub async fn close(self) -> Result<(), CommitError> {
         let (reply, closed) = oneshot::channel();
         if self.close.send(reply).is_err() {
-            // The membership task has already ended after a fatal error, so there is nothing to
-            // release.
+            // The background task that manages the group membership has already ended after a fatal
+            // error, so the consumer has no partitions left to release.
             return Ok(());
         }
         closed.await.unwrap_or(Ok(()))

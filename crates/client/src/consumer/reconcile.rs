@@ -10,7 +10,8 @@ use super::CommitError;
 use super::core::Core;
 use super::cursor::Cursor;
 
-/// The outcome of a reconciliation step.
+/// The outcome of one step that moves the member's owned partitions towards the assignment that the
+/// coordinator wants (the target assignment).
 pub(super) enum Step {
     /// The owned partitions match the target assignment with this version number, or a later one.
     Settled(u64),
@@ -21,8 +22,9 @@ pub(super) enum Step {
     Closed(Result<(), CommitError>),
 }
 
-/// Takes one step towards the target assignment. New partitions are taken over only once there is
-/// nothing left to release.
+/// Takes one step towards owning exactly the partitions that the coordinator has assigned. The
+/// member first releases revoked partitions, and takes over new ones only when none is left to
+/// release.
 pub(super) async fn reconcile(core: Arc<Core>) -> Step {
     let group = core.calls.group();
     let changes = core.diff_assignment();
@@ -75,7 +77,8 @@ async fn release(core: &Core, revoked: &[Arc<Cursor>]) -> Result<(), CommitError
     outcome
 }
 
-/// Limits the final commit to half of the rebalance timeout. The listener gets the other half.
+/// Returns the timeout for committing the offsets of revoked partitions. It is at most half of the
+/// rebalance timeout, because the rebalance listener may use the other half.
 fn commit_timeout(core: &Core) -> Duration {
     core.cluster.request_timeout().min(core.config.rebalance_timeout / 2)
 }

@@ -62,7 +62,8 @@ struct Initial {
 }
 
 impl Core {
-    /// Starts each partition at its committed offset, or else according to the start policy.
+    /// Starts reading each partition at the group's committed offset. Without one, the start policy
+    /// (like Kafka's `auto.offset.reset`) decides where to start.
     pub(super) fn start(self: &Arc<Self>, cursors: Vec<Arc<Cursor>>) {
         let mut without = Vec::new();
         for cursor in cursors {
@@ -176,12 +177,14 @@ impl Core {
         }
     }
 
-    /// Commits the initial positions, and then starts delivery. If another commit got there first,
-    /// starts at that offset instead.
+    /// Commits the start offsets in `found` for the group, and then starts delivering records. If a
+    /// partition gets a committed offset from elsewhere first, delivery starts at that offset
+    /// instead.
     async fn commit_and_start(self: Arc<Self>, mut found: Vec<Initial>) {
         let mut retry = StartRetry::new();
         loop {
-            // The application may have committed an offset during the lookup.
+            // While the start offsets were being looked up, the application may have committed an
+            // offset itself. Don't overwrite it.
             self.begin_committed(&mut found);
             let commits = found.iter().map(|first| {
                 Commit::new(Arc::clone(&first.cursor), OffsetCommit::new(first.group))

@@ -12,7 +12,7 @@ pub(super) struct Checker<'a> {
     pub(super) partition: &'a TopicPartition,
     pub(super) address: &'a str,
     pub(super) decompressed_bytes_max: usize,
-    /// Records at or after this offset are dropped.
+    /// The offset at which reading stops, if any. Fetched records at or after it are discarded.
     pub(super) until: Option<Offset>,
 }
 

@@ -25,9 +25,11 @@ use crate::{Error, Position, ReadError, ReadRecord, Until};
 
 /// The timeout for opening a fetch stream.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How long to wait for a response beyond the request's `max_wait_ms`.
+/// The extra time, on top of a fetch request's `max_wait_ms`, that the fetcher waits for the
+/// leader's response.
 const RESPONSE_GRACE: Duration = Duration::from_secs(1);
-/// How many times the response timeout can double for a slow leader, which caps it at 48 s.
+/// How many times the fetcher may double its response timeout when the leader is slow. This caps
+/// the timeout at 48 s.
 const DOUBLINGS_MAX: u32 = 5;
 /// How many consecutive refreshes may report the topic as deleted or re-created before the fetcher
 /// fails. The first reports may come from lagging brokers.
@@ -61,7 +63,8 @@ pub(crate) struct Fetcher<O> {
     /// The leader epoch that is sent with `next`, so that the leader can detect log truncation
     /// (KIP-320). It is the epoch of the record before `next` or a later one, or `None` if unknown.
     epoch: Option<i32>,
-    /// The offset to stop at, once it is known.
+    /// The offset before which the fetcher stops. `None` if it reads indefinitely, or does not know
+    /// that offset yet.
     until: Option<Offset>,
     window: Window,
     consumed: Arc<ConsumedBytes>,
@@ -242,7 +245,7 @@ impl<O: Sink> Fetcher<O> {
         self.window.read(self.consumed.take());
         let credit_bytes = self.window.open();
         let open = self.open(leader, credit_bytes);
-        // This cannot fail, because `outgoing` is still in scope.
+        // The send cannot fail, because the channel's receiver, `outgoing`, is still in scope.
         let _ = requests.send(FetchRequest { request: Some(Request::Open(open)) });
         let mut client =
             LogServiceClient::new(channel).max_decoding_message_size(BATCH_MESSAGE_BYTES_MAX);
@@ -332,8 +335,9 @@ impl<O: Sink> Fetcher<O> {
             until: until.map(|until| FetchUntil { until: Some(until) }),
             max_wait_ms: u32::try_from(config.max_wait.as_millis()).unwrap_or(u32::MAX),
             min_bytes: config.min_bytes,
-            // The broker may exceed the number of bytes that the client allowed by one response. So
-            // limit each response to this partition's share of the fetch buffer.
+            // Flow control is not exact: the broker may send one whole response more than the
+            // client has allowed. To bound that excess, limit each response to this partition's
+            // share of the fetch buffer.
             max_bytes: self.window.bytes_max().min(config.max_bytes.into()) as u32,
             leader_epoch: Some(leader.epoch),
             credit_bytes,
@@ -341,7 +345,8 @@ impl<O: Sink> Fetcher<O> {
         }
     }
 
-    /// Processes a response, and returns whether the stop offset was reached.
+    /// Validates a fetch response and passes its records to the sink. Returns whether the fetcher
+    /// has reached the offset at which it must stop.
     fn take(&mut self, address: &str, response: FetchResponse) -> Result<bool, Failure> {
         let offset = |wire: i64, what: &str| {
             let reason = format!("invalid {what} {wire}");
@@ -420,7 +425,8 @@ impl<O: Sink> Fetcher<O> {
         self.sink.put(Chunk { high_watermark, next, records, read });
     }
 
-    /// Classifies the status that ended a fetch stream.
+    /// Converts the gRPC status that ended a fetch stream to a `Failure`, which decides whether the
+    /// fetcher retries.
     fn ended(&self, address: &str, status: &tonic::Status) -> Failure {
         let error = Error::from_status(address, status);
         match (&error, error.code()) {
@@ -436,7 +442,8 @@ impl<O: Sink> Fetcher<O> {
             }
             // The leader's copy is corrupt. Retry while it is repaired from another replica.
             (_, Some(ErrorCode::CorruptMessage)) => Failure::Interrupted(error),
-            // This broker may be lagging. The next refresh shows whether the topic was deleted.
+            // The broker does not know the topic, but its metadata may just be stale. Retry: the
+            // next metadata refresh shows whether the topic was really deleted.
             (_, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)) => {
                 self.source.cluster.metadata().mark_topic_suspect(&self.name.topic, &self.topic_id);
                 Failure::Interrupted(error)

@@ -100,7 +100,7 @@ impl Source {
     }
 }
 
-/// Receives the output of a fetcher.
+/// The destination of the records and errors that a fetcher reads from one partition.
 pub(crate) trait Sink: Send {
     /// Receives records, or the error that stopped the fetcher.
     fn put(&self, chunk: Chunk);

@@ -14,7 +14,7 @@ pub(super) struct Window {
     /// The size that the window has grown to. The effective size is also limited by the partition's
     /// share of the fetch buffer.
     grown: u64,
-    /// The bytes that were received but not yet consumed.
+    /// The number of bytes that the fetcher has received and the application has not consumed yet.
     unread: u64,
     /// The bytes that the broker may still send. Negative if a response was larger than the client
     /// had allowed.
@@ -26,7 +26,8 @@ impl Window {
         Self { credit, grown: CREDIT_BYTES_MIN as u64, unread: 0, granted: 0 }
     }
 
-    /// Returns the largest size that the window can grow to.
+    /// Returns the largest size that the flow-control window can grow to, which is this partition's
+    /// share of the fetch buffer.
     pub(super) fn bytes_max(&self) -> u64 {
         self.credit.bytes()
     }
@@ -65,7 +66,8 @@ impl Window {
         self.grown.min(self.bytes_max())
     }
 
-    /// Returns the free space in the window, in bytes.
+    /// Returns how many more bytes the client could allow the leader to send without exceeding the
+    /// flow-control window.
     fn free_bytes(&self) -> u64 {
         let taken = self.granted.saturating_add_unsigned(self.unread);
         u64::try_from((self.bytes() as i64).saturating_sub(taken)).unwrap_or_default()

@@ -17,11 +17,13 @@ use crate::Error;
 use crate::cluster::{ANY_BROKER, Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
 use crate::error::BrokerError;
 
-/// The timeout per broker. It is long enough for the broker to wait out a coordinator election.
+/// How long the client waits for one broker before it tries the next. This is long enough for the
+/// broker to wait until a new coordinator is elected.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Added to the deadline sent to the broker, so that the client times out first.
+/// How much longer the gRPC deadline sent to the broker is than the client's own timeout, so that
+/// the client times out first.
 const RESPONSE_GRACE: Duration = Duration::from_millis(200);
-/// The most partitions in one request.
+/// The maximum number of partitions that the client puts in one request to the coordinator.
 const ITEMS_MAX: usize = 10_000;
 
 /// Sends requests to the coordinator of one group.
@@ -41,7 +43,8 @@ impl GroupClient {
         &self.group
     }
 
-    /// Sends a heartbeat. The broker may hold it for up to its `max_wait_ms`.
+    /// Sends a heartbeat. The coordinator may delay its response for up to the request's
+    /// `max_wait_ms`, while it waits for the assignment to change.
     pub(crate) async fn heartbeat(
         &self,
         request: v1::HeartbeatRequest,
@@ -114,7 +117,8 @@ impl GroupClient {
     ) -> Result<Vec<(TopicPartition, Option<CommittedOffset>)>, Error> {
         let mut offsets = Vec::with_capacity(partitions.len());
         let deadline = Instant::now() + within;
-        // The loop runs at least once, because an empty list requests all offsets.
+        // Send at least one request even if `partitions` is empty, because an empty list asks for
+        // all of the group's offsets.
         let mut rest = partitions;
         loop {
             let (requested, remaining) = rest.split_at(rest.len().min(ITEMS_MAX));

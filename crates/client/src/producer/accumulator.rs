@@ -63,7 +63,8 @@ impl Drop for Promise {
     }
 }
 
-/// How an append changed the batches, which decides whether to wake the sender task.
+/// The effect that appending a record had on a partition's batches. The caller uses it to decide
+/// whether to wake the task that sends them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
     /// The record joined the open batch.
@@ -90,7 +91,7 @@ pub(super) struct Accumulator {
     open: Option<PendingBatch>,
     closed: VecDeque<PendingBatch>,
     pending: VecDeque<Arc<Completion>>,
-    /// Set once the accumulator rejects new records.
+    /// The error that new records are rejected with, once the partition no longer accepts any.
     ended: Option<ProduceError>,
 }
 
@@ -167,7 +168,7 @@ impl Accumulator {
         Ok((Delivery::new(completion, 0), change))
     }
 
-    /// Closes the open batch, if there is one.
+    /// Closes the batch that is collecting records, if there is one, so that it is ready to send.
     pub(super) fn close(&mut self) {
         if let Some(open) = self.open.take() {
             self.capacity = open.builder.bytes().min(self.batch_bytes_max);

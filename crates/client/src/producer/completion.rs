@@ -55,7 +55,8 @@ impl Completion {
         self.outcome.get().is_some()
     }
 
-    /// Records that the batch was split, so that it waits for one more outcome.
+    /// Records that a piece of the batch was split in two, so the batch needs one more result
+    /// before it is complete.
     pub(super) fn split(&self) {
         self.unfinished.locked().left += 1;
     }
@@ -78,13 +79,15 @@ impl Completion {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Returns the batch's first error, if it is done and any part failed.
+    /// Returns the batch's error, or `None` if it succeeded or is unfinished. If the batch was
+    /// split and several pieces failed, returns the first error.
     pub(super) fn error(&self) -> Option<ProduceError> {
         self.outcome.get()?.iter().find_map(|part| part.outcome.as_ref().err().cloned())
     }
 
-    /// Returns the outcome. If there is none yet, registers the waker and stores its index in
-    /// `slot`.
+    /// Returns the batch's result. If there is none yet, registers the caller's waker. `slot`
+    /// remembers the waker's place in the list, so that polling again replaces it instead of adding
+    /// another.
     fn poll(&self, slot: &mut Option<usize>, cx: &Context<'_>) -> Option<&[Part]> {
         if let Some(outcome) = self.outcome.get() {
             return Some(outcome);

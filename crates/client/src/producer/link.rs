@@ -41,15 +41,16 @@ enum State {
 pub(super) struct Link {
     address: String,
     shared: Arc<Shared>,
-    // The channel is unbounded, but every queued batch holds a reservation in the producer's
-    // buffer.
+    // This unbounded channel cannot grow without limit, because every queued batch counts against
+    // the producer's buffer size.
     requests: mpsc::UnboundedSender<ProduceRequest>,
     task: AbortHandle,
 }
 
 struct Shared {
     state: watch::Sender<State>,
-    /// The channel for each pending response, by correlation id.
+    /// For each request in flight, by correlation id: the channel that delivers its response to the
+    /// partition that sent it.
     waiting: Mutex<HashMap<u64, mpsc::UnboundedSender<BatchResponse>>>,
 }
 
@@ -71,7 +72,7 @@ impl Link {
     /// Waits until the broker has accepted the stream.
     pub(super) async fn opened(&self) -> Result<(), Error> {
         let mut state = self.shared.state.subscribe();
-        // The sender lives as long as this link.
+        // `wait_for` cannot fail, because `self` keeps the watch channel's sender alive.
         let state = state.wait_for(|state| !matches!(state, State::Opening)).await;
         match state.as_deref() {
             Ok(State::Failed(error)) => Err(error.clone()),
@@ -145,7 +146,7 @@ impl Shared {
             Some(Outcome::Error(error)) => Err(error),
             None => return Err(Error::protocol(address, "the produce result is missing")),
         };
-        // The partition's task may have ended.
+        // Ignore a failed send: it means that the task that sent this batch has ended.
         let _ = waiting.send(BatchResponse { request, outcome });
         Ok(())
     }

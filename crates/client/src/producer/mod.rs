@@ -281,7 +281,7 @@ impl Core {
     /// Refreshes a topic's metadata and applies it with [`Core::apply_metadata`].
     async fn refresh_topic(self: &Arc<Self>, name: &TopicName) {
         if let Err(error) = self.cluster.refresh(name, None).await {
-            // Keep using the cached metadata.
+            // The refresh failed, so the producer keeps using the topic's cached metadata.
             debug!(topic = %name, err = %error, "cannot refresh the topic's metadata");
             if matches!(error, Error::UnknownTopic { .. }) {
                 self.forget_idle(name, error);
@@ -294,7 +294,8 @@ impl Core {
     /// added.
     async fn discover_partition(self: &Arc<Self>, partition: &TopicPartition) {
         if let Err(error) = self.cluster.topic_of(partition).await {
-            // The caller's next append reports the error.
+            // Only log the failure. The application gets an error when the caller tries again to
+            // append the record to this partition.
             debug!(%partition, err = %error, "cannot find the partition in the topic's metadata");
         }
         self.apply_metadata(&partition.topic);
@@ -342,7 +343,8 @@ impl Core {
     }
 
     fn try_reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        // The cast is safe: a record is no larger than the buffer, which is at most 1 GiB.
+        // The cast to `u32` cannot overflow: a record is no larger than the producer's buffer,
+        // which is at most 1 GiB.
         Arc::clone(&self.buffer).try_acquire_many_owned(bytes as u32).ok()
     }
 
@@ -388,7 +390,8 @@ impl Core {
         };
         let mut topics = self.topics.write_locked();
         if self.closed.load(Ordering::Acquire) {
-            // Fail here, or `enqueue` would retry the lookup forever.
+            // The producer was closed during the metadata lookup. Return an error, or `enqueue`
+            // would repeat the lookup forever.
             return Err(ProduceError::new(ProduceFailure::Closed, false));
         }
         if !topics.contains_key(name) {
@@ -405,14 +408,15 @@ impl Core {
         Ok(())
     }
 
-    /// Drops a topic that was deleted or re-created. The next record looks it up again.
+    /// Removes the producer's state for a topic that was deleted or re-created, and fails its
+    /// unsent batches with `why`. The next record for that topic name loads the metadata again.
     fn forget_topic(&self, name: &TopicName, id: &str, why: &ProduceError) {
         let mut topics = self.topics.write_locked();
         if topics.get(name).is_some_and(|topic| topic.id() == id)
             && let Some(topic) = topics.remove(name)
         {
-            // End the other partitions too. Their tasks may be idle, and would never notice the
-            // deletion.
+            // Stop all of the topic's partitions, not only the one that noticed the deletion. An
+            // idle partition's sender task would never notice it.
             topic.end(why);
             let mut gone = self.gone.locked();
             gone.retain(|topic| topic.is_pending());
@@ -453,8 +457,8 @@ impl Core {
         self.closed.store(true, Ordering::Release);
         self.buffer.close();
         let topics = std::mem::take(&mut *self.topics.write_locked());
-        // Abort only after taking the topics lock, so that tasks spawned by a concurrent refresh
-        // are included.
+        // Abort the tasks only after taking the `topics` lock above. Otherwise, a concurrent
+        // metadata refresh could spawn new sender tasks after the abort.
         self.tasks.locked().abort_all();
         let closed = ProduceError::new(ProduceFailure::Closed, false);
         topics.values().for_each(|topic| topic.end(&closed));

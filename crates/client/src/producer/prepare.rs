@@ -15,10 +15,12 @@ use super::window::Identity;
 use crate::Error;
 use crate::cluster::{ANY_BROKER, Backoff, Cluster, Leader, RESPONSE_BYTES_MAX};
 
-/// How long to wait for a stream to open before checking whether the leader has changed.
+/// How long to wait for a produce stream to the leader to open before checking whether the
+/// partition has a new leader.
 const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many consecutive refreshes may report an unknown topic before it counts as deleted.
+/// How many consecutive metadata refreshes may report the topic as unknown before the producer
+/// concludes that it was deleted.
 const UNKNOWN_TOPIC_MAX: u32 = 10;
 
 /// An open stream to the last known leader.
@@ -91,8 +93,8 @@ pub(super) async fn init_producer(
             Ok(response) => {
                 let identity = response.identity.and_then(|identity| identity.parts());
                 let identity = identity.map(|(id, epoch)| Identity { id, epoch });
-                // If we reused the old id and epoch, the broker would discard new batches as
-                // duplicates.
+                // Reject a response that repeats the old producer id and epoch. Sequence numbers
+                // restart at 0, so the broker would discard new batches as duplicates.
                 return identity.filter(|identity| Some(*identity) != to_replace).ok_or_else(
                     || Error::protocol(ANY_BROKER, "it lacks a new producer id or epoch"),
                 );
@@ -124,8 +126,8 @@ async fn find_leader(
             match timeout(OPEN_POLL_INTERVAL, link.opened()).await {
                 Ok(Ok(())) => return Ok(Session { link, leader: leader.clone() }),
                 Ok(Err(error)) => on_error(error),
-                // The stream keeps connecting in the background, and the next iteration checks it
-                // again.
+                // The produce stream has not opened yet. It keeps connecting in the background, and
+                // the next iteration checks it again.
                 Err(_) => {}
             }
         }
@@ -137,7 +139,8 @@ async fn find_leader(
                     return Err(Error::TopicRecreated { topic: partition.topic.clone() });
                 }
             }
-            // Don't fail at the first such response: the topic may be about to be re-created.
+            // Fail only after several refreshes in a row report the topic as unknown, because it
+            // may be about to be re-created.
             Err(error @ Error::UnknownTopic { .. }) => {
                 unknown_for += 1;
                 if unknown_for > UNKNOWN_TOPIC_MAX {
@@ -152,7 +155,8 @@ async fn find_leader(
         if known() == leader {
             sleep(backoff.next()).await;
         }
-        // Try the same leader again: it may have been slow to take over, or may have recovered.
+        // From now on, also try the leader that failed earlier, if the metadata still names it. It
+        // may have been slow to take over, or may have recovered.
         stale = None;
     }
 }

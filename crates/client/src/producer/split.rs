@@ -5,8 +5,8 @@ use tidelog_types::batch::{self, BatchError, Builder, Codec, Info, NewRecord, Re
 
 use super::window::sequence_after;
 
-/// The most bytes to decompress when splitting a batch. This producer built the batch, so it is no
-/// larger than the largest allowed producer buffer.
+/// The decompression limit when splitting a batch. It equals the largest allowed producer buffer,
+/// so no batch that this producer built can exceed it.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// Splits a batch of two or more records in half, keeping their sequence numbers. Also returns the

@@ -37,7 +37,8 @@ pub(super) struct Topic {
     name: TopicName,
     identity: Identity,
     partitions: Vec<Arc<Partition>>,
-    /// The current partition for records without a key.
+    /// The partition that currently receives the records without a key (the sticky partition of
+    /// KIP-480).
     sticky: AtomicU32,
 }
 
@@ -54,12 +55,14 @@ impl Topic {
         topic.with_new_partitions(core, metadata)
     }
 
-    /// Returns a copy that includes the newly added partitions, and starts their sender tasks.
+    /// Returns a copy of this topic's state that also has the new partitions in `metadata`, and
+    /// starts a sender task for each new partition.
     pub(super) fn with_new_partitions(&self, core: &Arc<Core>, metadata: &TopicMetadata) -> Self {
         let (name, identity) = (&self.name, self.identity);
         let batch_bytes = core.batch_bytes(metadata);
         let mut tasks = core.tasks.locked();
-        // Reap the finished tasks of deleted topics.
+        // Remove finished tasks, such as those of deleted topics, so that they don't accumulate in
+        // the task set.
         while tasks.try_join_next().is_some() {}
         let present = self.partitions.len() as u32;
         let new = (present..metadata.partitions).map(|partition| {
@@ -178,7 +181,7 @@ impl Topic {
         }
     }
 
-    /// Returns whether any batch is unfinished.
+    /// Returns whether any of the topic's batches has not been acknowledged or failed yet.
     pub(super) fn is_pending(&self) -> bool {
         self.partitions.iter().any(|partition| !partition.accumulator.locked().pending().is_empty())
     }

@@ -60,11 +60,12 @@ impl EncodedBatch {
 
 /// What a produce response means for the partition's unacknowledged batches.
 pub(super) enum ResponseEffect {
-    /// The response is for an abandoned request.
+    /// The response is for a request that the producer has given up on, so it is ignored.
     Stale,
     /// The oldest batch was acknowledged.
     Written(EncodedBatch, Written),
-    /// A batch has failed, and other requests are still in flight.
+    /// A batch has failed. The producer must wait for the responses to the other requests in flight
+    /// before it handles the failure.
     Draining,
     /// A batch has failed, and no request is in flight any more. Contains the first error.
     Drained(v1::Error),
@@ -212,8 +213,8 @@ impl Window {
         self.failure.take()
     }
 
-    /// Removes the oldest batch. Unless it was written, the later batches must be renumbered or
-    /// failed.
+    /// Removes the oldest batch. If it was not written to the log, this leaves a gap in the
+    /// sequence numbers, so the caller must renumber or fail the later batches.
     pub(super) fn take_oldest(&mut self) -> Option<EncodedBatch> {
         self.sent = self.sent.saturating_sub(1);
         self.batches.pop_front()
@@ -232,7 +233,7 @@ impl Window {
         Ok(true)
     }
 
-    /// Removes all batches that may already be written.
+    /// Removes and returns the batches that a broker may already have written to the log.
     pub(super) fn take_maybe_written(&mut self) -> Vec<EncodedBatch> {
         let (maybe_written, unwritten): (VecDeque<_>, _) =
             self.batches.drain(..).partition(EncodedBatch::maybe_written);

@@ -14,7 +14,8 @@ use super::Position;
 use crate::cluster::{Cluster, TopicMetadata};
 use crate::fetch::{Chunk, Credit, Fetcher, Source};
 
-/// The base interval between checks for new partitions. A lower `metadata_age` overrides it.
+/// The interval between checks for new partitions, before `REFRESH_PAUSE_PER_PARTITION` is added.
+/// The total is capped at the client's `metadata_age`.
 const REFRESH_PAUSE: Duration = Duration::from_secs(2);
 
 /// The interval between checks for new partitions grows by this much for each partition being read,
@@ -44,7 +45,8 @@ impl Discovery {
                 if let Err(err) = self.cluster.refresh(topic, None).await {
                     debug!(%topic, %err, "cannot check the topic for new partitions");
                 }
-                // A re-created topic is a different topic. The fetchers of the old one report that.
+                // Skip a topic whose id has changed: it was deleted and re-created. The tasks that
+                // fetch the old topic's partitions report that as an error.
                 let current = self.cluster.metadata().topic(topic);
                 let Some(current) = current.filter(|it| it.id == known.id) else { continue };
                 for partition in (known.partitions..current.partitions).map(PartitionId) {

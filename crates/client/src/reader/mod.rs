@@ -99,7 +99,7 @@ pub struct Reader {
     /// leader send more.
     reading: Option<Reservation>,
     positions: BTreeMap<TopicPartition, ReadPosition>,
-    /// Dropping the reader aborts these tasks.
+    /// The background tasks that fetch records. Dropping the reader aborts them.
     _fetchers: JoinSet<()>,
 }
 
@@ -129,7 +129,8 @@ impl Reader {
         if max == 0 {
             return Ok(Some(Vec::new()));
         }
-        // The timeout cannot lose records, because `poll_chunk` does not remove any.
+        // A timeout cannot lose records: `poll_chunk` only waits for records, and leaves them
+        // buffered in the reader.
         let arrived = match timeout(wait, std::future::poll_fn(|cx| self.poll_chunk(cx))).await {
             Ok(arrived) => arrived?,
             Err(_) => return Ok(Some(Vec::new())),
@@ -144,8 +145,8 @@ impl Reader {
         Ok(Some(records))
     }
 
-    /// Returns the position in each partition. A partition that was added later appears with its
-    /// first record.
+    /// Returns the reader's position in each partition. A partition that was added to its topic
+    /// after the reader was built is listed once its first record arrives.
     #[must_use]
     pub fn positions(&self) -> Vec<ReadPosition> {
         self.positions.values().cloned().collect()
@@ -175,7 +176,8 @@ impl Reader {
             if let Some(position) = self.positions.get_mut(read.partition()) {
                 position.high_watermark = high_watermark;
             } else {
-                // The partition was added after the reader was built.
+                // The partition was added to its topic after the reader was built, so start
+                // tracking its position now.
                 let partition = read.partition().clone();
                 let position = ReadPosition { partition, next: None, high_watermark };
                 self.positions.insert(position.partition.clone(), position);

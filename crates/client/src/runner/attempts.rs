@@ -96,7 +96,8 @@ pub(super) enum Outcome {
     Cancelled,
 }
 
-/// A permanent handler failure, as recorded in the dead letter's headers.
+/// The details of a permanent handler failure. They become headers of the record that is written to
+/// the dead-letter topic.
 #[derive(Debug)]
 pub(super) struct Failure {
     pub(super) error: HandlerError,
@@ -147,7 +148,8 @@ impl CallPolicy {
                 }
                 continue;
             }
-            // Any other error shows that the dependency is back, so close the breaker.
+            // An error other than `Unavailable` shows that the service the handler depends on is
+            // back. If this call was probing it, dropping the guard closes the circuit breaker.
             probe = None;
             attempts += 1;
             let first_failure = *first_failure.get_or_insert_with(|| clock.now());

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// A circuit breaker, which is open while a dependency is down. Clones share the same state.
+/// A circuit breaker, which is open while a service that the handler depends on is down. Clones
+/// share the same state.
 #[derive(Clone, Debug)]
 pub(super) struct Breaker {
     open: Arc<watch::Sender<bool>>,
@@ -24,8 +25,8 @@ impl Breaker {
         Self { open: Arc::new(watch::Sender::new(false)) }
     }
 
-    /// Opens the breaker. If it was closed, returns a guard that makes the caller responsible for
-    /// probing.
+    /// Opens the circuit breaker. If it was closed, returns a guard, and the caller must then keep
+    /// retrying to find out when the failed service is back.
     pub(super) fn trip(&self) -> Option<Probe> {
         let tripped = self.open.send_if_modified(|open| !std::mem::replace(open, true));
         tripped.then(|| Probe { breaker: self.clone() })
@@ -37,7 +38,7 @@ impl Breaker {
 
     /// Waits until the breaker is closed.
     pub(super) async fn closed(&self) {
-        // This cannot fail, because `self` holds the sender.
+        // `wait_for` cannot fail, because `self` keeps the watch channel's sender alive.
         let _ = self.open.subscribe().wait_for(|open| !open).await;
     }
 }

@@ -20,7 +20,7 @@ use super::work::Shared;
 use crate::settings::invalid;
 use crate::{Client, ConsumerBuilder, Error, IntoTopicName, StartPolicy};
 
-/// The default limit on the records in a handler's batch.
+/// The default maximum number of records passed to a batch handler in one call.
 const BATCH_RECORDS: usize = 100;
 
 type Until = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -196,7 +196,7 @@ impl RunnerBuilder {
 async fn stopping(until: Until, mut stopped: watch::Receiver<bool>) {
     tokio::select! {
         biased;
-        // An error means that the runner was dropped.
+        // `wait_for` fails if the `Runner` handle was dropped, which also means stop.
         _ = stopped.wait_for(|stop| *stop) => {}
         () = until => {}
     }

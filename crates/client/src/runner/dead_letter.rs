@@ -134,7 +134,8 @@ impl DeadLetters {
             Err(Error::UnknownTopic { .. }) if self.create => {
                 let of = match admin.describe_topic(topic).await {
                     Ok(description) => Some(description),
-                    // The source topic need not exist yet.
+                    // The source topic may not exist yet. Create the dead-letter topic anyway,
+                    // without knowing the source's size limit.
                     Err(Error::UnknownTopic { .. }) => None,
                     Err(error) => return Err(error),
                 };
@@ -162,7 +163,7 @@ impl DeadLetters {
             new.configs.entry(MESSAGE_BYTES.to_owned()).or_insert_with(|| limit.to_string());
         }
         match admin.create_topics([new]).await?.pop() {
-            // Another member of the group created it first.
+            // Another runner in the consumer group has just created the dead-letter topic.
             Some((_, Err(error))) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(()),
             Some((_, created)) => created.map(drop),
             None => Ok(()),

@@ -13,8 +13,8 @@ use super::RunError;
 use super::work::{Shared, Work};
 use crate::{ConsumeError, Consumer, ConsumerRecord};
 
-/// The limits on records, and their bytes, that were received from the consumer and are not yet
-/// handled.
+/// The maximum number, and total size in bytes, of records that the dispatcher has taken from the
+/// consumer and the handler has not finished yet.
 const PENDING_RECORDS_MAX: usize = 1_024;
 const PENDING_BYTES_MAX: usize = 16 << 20;
 /// The most records received from the consumer at once.
@@ -81,8 +81,8 @@ impl Dispatcher {
                 Some(done) = self.workers.join_next(), if !self.workers.is_empty() => {
                     self.finish(done)
                 }
-                // Receive nothing while the breaker is open. The consumer's full buffer then
-                // applies backpressure.
+                // While the circuit breaker is open, take no records from the consumer. Its buffer
+                // then fills up, which stops it from fetching more.
                 () = breaker.closed(), if open => Ok(()),
                 taken = self.consumer.recv_batch(max, WAIT), if has_space && !open => {
                     self.take(taken)
@@ -116,8 +116,8 @@ impl Dispatcher {
                 warn!(err = %error, "cannot receive records, retrying");
                 return Ok(());
             }
-            // A missing offset also stops the runner, because an operator must choose where to
-            // start.
+            // Stop on a fatal error. Also stop if a partition has no committed offset and the start
+            // policy forbids choosing one: an operator must decide where to start.
             Err(error) if error.is_fatal() || matches!(error, ConsumeError::NoOffset { .. }) => {
                 return Err(error.into());
             }
@@ -177,12 +177,13 @@ impl Dispatcher {
         &mut self,
         done: Result<(Lane, Work, Result<(), RunError>), JoinError>,
     ) -> Result<(), RunError> {
-        // Handler panics are caught earlier, so a join error is a bug in the runner.
+        // Panics in the application's handler are caught inside the worker task. So if the task
+        // itself failed, the runner has a bug.
         let (lane, work, outcome) = done.map_err(|_| RunError::Lost)?;
         self.records -= work.len();
         self.bytes -= work.bytes;
-        // If a record was neither handled nor dead-lettered, stop before the next one with its key
-        // starts.
+        // An error means that a record was neither handled nor written to the dead-letter topic.
+        // Stop the runner now, so that later records with the same key don't overtake it.
         outcome?;
         match self.lanes.get_mut(&lane).and_then(VecDeque::pop_front) {
             Some(next) => self.start(lane, next),

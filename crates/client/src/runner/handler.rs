@@ -38,8 +38,8 @@ pub enum HandlerErrorKind {
     /// A temporary failure. The runner retries, and dead-letters the record when the retries run
     /// out.
     Transient,
-    /// A dependency that all records need is down. The runner pauses until it is back, and never
-    /// dead-letters a record for this.
+    /// A service that the handler needs for all records, such as a database, is down. The runner
+    /// pauses until it is back, and sends no record to the dead-letter topic because of it.
     Unavailable,
     /// A permanent failure. The runner dead-letters the record immediately.
     Poison,

@@ -18,7 +18,8 @@ use crate::{ListenerFuture, RebalanceListener};
 pub(super) struct InFlight {
     state: Arc<Mutex<State>>,
     changed: Arc<watch::Sender<()>>,
-    /// How long a revocation waits for running calls.
+    /// How long to wait for a revoked partition's running handler calls before releasing the
+    /// partition.
     drain_timeout: Duration,
 }
 
@@ -42,7 +43,8 @@ impl InFlight {
         Self { state: Arc::default(), changed: Arc::new(watch::Sender::new(())), drain_timeout }
     }
 
-    /// Registers a call. Returns `None` if the partition is revoked or the runner is stopping.
+    /// Counts a handler call for `partition` as running, until the returned guard is dropped.
+    /// Returns `None` if the partition is revoked or the runner is stopping.
     pub(super) fn enter(&self, partition: &TopicPartition) -> Option<CallGuard> {
         let mut state = self.state.locked();
         if state.stopping || state.revoked.contains(partition) {
@@ -62,7 +64,7 @@ impl InFlight {
         let mut changed = self.changed.subscribe();
         let wait = async {
             while !is_done(&self.state.locked()) {
-                // This cannot fail, because `self` holds the sender.
+                // `changed` cannot fail, because `self` keeps the watch channel's sender alive.
                 let _ = changed.changed().await;
             }
         };

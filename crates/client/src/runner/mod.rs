@@ -104,7 +104,8 @@ impl Runner {
         self.shared.policy.counters.stats()
     }
 
-    /// Returns whether the runner is paused because a dependency is down.
+    /// Returns whether the runner is paused because the handler reported that a service it depends
+    /// on is down.
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.shared.policy.breaker.is_open()

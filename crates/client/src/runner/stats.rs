@@ -10,9 +10,10 @@ pub struct RunnerStats {
     pub handled: u64,
     /// The number of records that were dead-lettered.
     pub dead_lettered: u64,
-    /// The number of handler calls, including probes.
+    /// The total number of handler calls, including those counted in `probes`.
     pub calls: u64,
-    /// The number of handler calls that probed whether a dependency was back.
+    /// The number of handler calls made while a service that the handler depends on was down, to
+    /// find out whether it was back.
     pub probes: u64,
 }
 

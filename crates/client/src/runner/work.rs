@@ -61,7 +61,8 @@ impl Shared {
         if let [record] = &work.records[..] {
             return self.dead_letter(record, &failure).await;
         }
-        // The batch failed. Retry its records one by one to find the bad ones.
+        // The handler failed on the batch as a whole. Pass it the records one by one, so that only
+        // the records that fail go to the dead-letter topic.
         for record in &work.records {
             match self.attempt(std::slice::from_ref(record)).await {
                 Outcome::Done => {}

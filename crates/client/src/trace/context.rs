@@ -16,7 +16,8 @@ pub const TRACEPARENT: &str = "traceparent";
 /// Name of the header that carries vendor-specific trace data next to [`TRACEPARENT`].
 pub const TRACESTATE: &str = "tracestate";
 
-/// The only flag defined in version 00.
+/// The `sampled` bit of the `traceparent` flags. It is the only flag that version 00 of the header
+/// defines.
 const SAMPLED: u8 = 1;
 
 /// A W3C trace context, which identifies a span in a distributed trace.
@@ -94,8 +95,8 @@ pub struct InvalidTraceContext;
 impl FromStr for TraceContext {
     type Err = InvalidTraceContext;
 
-    /// Parses a `traceparent`. For later versions, it reads only the fields of version 00, as the
-    /// standard requires.
+    /// Parses a `traceparent` header. If the header's version is above 00, it reads only the fields
+    /// that version 00 defines, as the W3C standard requires.
     fn from_str(text: &str) -> Result<Self, InvalidTraceContext> {
         let mut parts = text.splitn(5, '-');
         let mut part = |digits| parts.next().and_then(|part| hex(part, digits));

@@ -70,8 +70,8 @@ impl ReadRecord {
     }
 }
 
-/// Creates the span that covers sending a record until it is acknowledged. It is disabled without
-/// `otel`.
+/// Creates the span that covers sending a record until it is acknowledged. Without the `otel` Cargo
+/// feature, the span is disabled.
 pub(crate) fn send(record: &Record) -> Span {
     #[cfg(feature = "otel")]
     if let Some(topic) = record.topic() {

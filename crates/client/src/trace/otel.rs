@@ -21,8 +21,8 @@ pub(super) fn current() -> Option<(TraceContext, String)> {
 pub(super) fn adopt(span: &Span, record: &ReadRecord) {
     let Some(sender) = sender(record) else { return };
     let parent = Context::new().with_remote_span_context(sender);
-    // This fails if there is no OpenTelemetry layer or the span has started. The trace is then not
-    // continued.
+    // Setting the parent fails if the subscriber has no OpenTelemetry layer, or if the span has
+    // already started. The span then does not join the producer's trace.
     let _ = span.set_parent(parent);
 }
 

@@ -15,7 +15,8 @@ use crate::producer::prepare::Session;
 
 /// If the leader has not responded for this long, ask the other brokers whether it was replaced.
 pub(super) const LEADER_CHECK_DELAY: Duration = Duration::from_millis(400);
-/// The interval between further checks. A longer interval finds a new leader later.
+/// How often the producer asks again whether an unresponsive leader was replaced. A longer interval
+/// delays the failover to a new leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// If the leader has not responded for this long, also probe whether its broker is alive.
 const PROBE_DELAY: Duration = Duration::from_millis(1_500);
@@ -24,7 +25,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The result of checking an unresponsive leader.
 pub(super) enum LeaderStatus {
-    /// The leader may just be slow.
+    /// There is no sign that the leader has failed or was replaced. It may just be slow.
     Alive,
     /// Another broker has become the leader.
     Moved,
@@ -33,7 +34,8 @@ pub(super) enum LeaderStatus {
 }
 
 impl Sender {
-    /// Starts a leader check if a response is overdue.
+    /// If the leader's response to a batch is overdue, starts checking whether the leader has
+    /// failed or was replaced.
     pub(super) fn check_leader(&mut self) {
         let now = Instant::now();
         if self.leader_check.is_some() || now < self.next_check || !self.window.has_in_flight() {

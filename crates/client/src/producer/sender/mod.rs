@@ -143,7 +143,8 @@ impl Sender {
         let session = self.session.clone();
         tokio::select! {
             biased;
-            // The channel stays open: this task holds a sender.
+            // `recv` never returns `None`, because this task itself holds one of the channel's
+            // senders.
             Some(response) = self.responses.recv() => {
                 self.on_response(response);
                 return Ok(());
@@ -179,8 +180,9 @@ impl Sender {
             let PendingBatch { builder, opened, promise } = batch;
             let records = builder.count();
             match builder.finish(self.core.config.codec(), Some(self.window.next_claim())) {
-                // A batch this large holds a single record, which exceeds the protocol's limit.
-                // Sending it would break the stream that all partitions on the broker share.
+                // The batch exceeds the protocol's size limit, which only a single huge record can
+                // cause. Fail it here: sending it would break the produce stream that all
+                // partitions on that broker share.
                 Ok(bytes) if bytes.len() > BATCH_BYTES_MAX => {
                     let (bytes, bytes_max) = (bytes.len(), BATCH_BYTES_MAX);
                     let failure = ProduceFailure::TooLarge { bytes, bytes_max };

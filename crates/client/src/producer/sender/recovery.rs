@@ -1,4 +1,5 @@
-//! Recovers from failed batches: retries them, splits them, or fails them and bumps the epoch.
+//! Recovers from failed batches: retries them, splits them, or fails them and bumps the producer
+//! epoch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use crate::producer::{ProduceError, ProduceFailure};
 
 /// After this many retriable errors, refresh the metadata in case the leader has changed.
 const FAILURES_PER_REFRESH: u32 = 4;
-/// How often to resend a batch that was rejected as corrupt. The network may have corrupted it.
+/// How many times to resend a batch that the broker rejected as corrupt. A retry can succeed if the
+/// batch was corrupted on the network.
 const CORRUPT_RETRIES: u32 = 3;
 
 impl Sender {
@@ -89,7 +91,8 @@ impl Sender {
         debug!(%topic, partition, err = %error, "produce stream failed");
         *self.last_error.locked() = Some(error);
         if let Some(failure) = self.window.abandon() {
-            // The broker had already rejected a batch, and that error is more informative.
+            // The broker had rejected a batch before the stream broke. Handle that rejection
+            // instead, because it says more about the cause.
             return self.recover(failure, Some(session));
         }
         self.retry(Some(session.leader), None);
@@ -119,7 +122,8 @@ impl Sender {
                 | ErrorCode::InvalidProducerEpoch,
             ) => self.fail_and_bump_epoch(None, &ProduceFailure::SequenceLost(reason)),
             Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
-                // This broker may be lagging. The next refresh shows whether the topic was deleted.
+                // The broker does not know the topic, but its metadata may just be stale. Retry:
+                // the next metadata refresh shows whether the topic was really deleted.
                 self.core.cluster.metadata().mark_topic_suspect(&self.name.topic, &self.topic_id);
                 self.session = None;
                 self.retry(session.map(|session| session.leader), rejection.retry_after);
@@ -151,8 +155,9 @@ impl Sender {
         }
     }
 
-    /// Splits the oldest batch and resends it, if possible. The topic's size limit was lowered
-    /// after the batch was built.
+    /// Splits the oldest batch in two and resends it, after the broker rejected it as too large.
+    /// That happens if the topic's size limit was lowered after the batch was built. Returns
+    /// `false` if the batch cannot be split.
     fn split_oldest(&mut self) -> bool {
         let split = self.window.split_oldest(self.core.config.codec());
         if !matches!(split, Ok(true)) {
@@ -160,7 +165,8 @@ impl Sender {
         }
         let (core, topic) = (Arc::clone(&self.core), self.name.topic.clone());
         let mut tasks = self.core.tasks.locked();
-        // Reap the refresh tasks of earlier splits.
+        // Each split spawns a metadata refresh. Remove finished tasks from the set first, so that
+        // they don't accumulate.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move { core.refresh_topic(&topic).await });
         drop(tasks);
