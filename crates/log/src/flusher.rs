@@ -82,7 +82,7 @@ impl Submitted {
         }
     }
 
-    /// Records in `in_flight` that a flush of this log or votes file is queued. Returns `false` if
+    /// Registers a queued flush of this log or votes file in `in_flight`. Returns `false` if
     /// one is already queued.
     fn enter(&self, in_flight: &InFlightFlushes) -> bool {
         if self.asked.load(Ordering::Acquire) != 0 {

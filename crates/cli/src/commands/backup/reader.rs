@@ -197,7 +197,9 @@ impl<R: BufRead> Reader<R> {
         }
         match i64::try_from(offset) {
             Ok(_) => Ok(()),
-            Err(_) => Err(self.malformed(format!("offset {offset} is out of range"))),
+            Err(_) => {
+                Err(self.malformed(format!("offset {offset} exceeds the largest valid offset")))
+            }
         }
     }
 

@@ -222,7 +222,8 @@ async fn join(
     Ok(())
 }
 
-/// Resolves a joining member's subscription, and stores the start offsets of its new partitions.
+/// Resolves a joining member's subscription to topics. For partitions that were created since the
+/// group last consumed those topics, it first commits the offset at which the group is to start.
 pub(super) async fn prepare_join(
     session: &Session,
     led: &LocalCoordinator,
