@@ -67,7 +67,8 @@ async fn one_broker_goes_on_when_two_of_three_are_lost_for_good() {
         1,
         &["the metadata Raft group has also lost its majority", "recover everything at once"],
     );
-    recover(&stage, &["--all", "-y"]).refused(2, &["which brokers are lost", "--lost 2,3"]);
+    recover(&stage, &["--all", "-y"])
+        .refused(2, &["which brokers are permanently lost", "--lost 2,3"]);
     recover(&stage, &["--all", "--lost", "2,9", "-y"]).refused(1, &["there is no broker 9"]);
     recover(&stage, &["--all", "--lost", "2,3"]).refused(2, &["permanently excludes", "pass -y"]);
 

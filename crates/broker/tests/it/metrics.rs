@@ -195,7 +195,9 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     let shown: BTreeSet<_> = pages.iter().flat_map(|page| page.0.keys()).cloned().collect();
     let is_shown =
         |name: &&String| !shown.contains(*name) && !shown.contains(&format!("{name}_count"));
-    let documented = documented();
+    let mut documented = documented();
+    // This one has a sample only after a Kafka request. `kafka::wire` checks it.
+    assert!(documented.remove("tidelog_kafka_requests_total"));
     assert!(documented.len() > 50);
     assert_eq!(documented.iter().filter(is_shown).collect::<Vec<_>>(), Vec::<&String>::new());
 

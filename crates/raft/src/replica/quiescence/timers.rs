@@ -1,6 +1,5 @@
-//! Pauses the election and heartbeat timers of a replica that is not quiesced (idle)
-//! while it is receiving messages
-//! from its leader or waiting for the disk.
+//! Pauses the election and heartbeat timers of a replica that is not quiesced (idle), while it is
+//! receiving messages from its leader or waiting for the disk.
 
 use std::sync::atomic::Ordering;
 
