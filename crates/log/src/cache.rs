@@ -40,8 +40,8 @@ struct Hot {
 /// stalls. A higher one would use more memory.
 pub const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
 
-/// The eviction queue can hold stale items (tickets), for entries that are no longer cached. They
-/// are removed only once the queue is longer than this.
+/// Stale items, whose entries are no longer cached, are removed from the eviction queue only once
+/// the queue is longer than this.
 const SWEEP_TICKETS_MIN: usize = 1024;
 
 #[derive(Debug)]

@@ -78,8 +78,8 @@ pub struct Part {
 /// The size and CRC of each part of an entry's body. For records, each part is one batch.
 pub(crate) type Parts = SmallVec<[Part; 1]>;
 
-/// The table in an entry's on-disk header that lists the size and CRC of each part (usually a
-/// batch) of its body. For a compacted entry, it also lists them as they were before compaction.
+/// The table in an entry's on-disk header that lists the size and CRC of each part of the body. For
+/// records, each part is one batch. A compacted entry also lists the values before compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     pub(crate) parts: Parts,
@@ -300,7 +300,7 @@ impl Envelope {
             }
         }
         if local_crc(envelope, heads.into_iter(), generation) != crc {
-            return Err(Flaw::Bad("CRC mismatch"));
+            return Err(Flaw::Bad("CRC mismatch in the entry header"));
         }
         let kind = if is_compacted { Some(Kind::Records) } else { Kind::from_number(kind_number) };
         let kind = kind.ok_or(Flaw::NewerKind(kind_number))?;

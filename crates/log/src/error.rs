@@ -36,7 +36,7 @@ pub enum Error {
         written_end: Offset,
     },
     /// The entry was deleted from the start of the log.
-    #[error("entry {index} was purged, the log begins at {first}")]
+    #[error("entry {index} was purged: the log now begins at index {first}")]
     Purged {
         /// The requested index.
         index: LogIndex,
@@ -172,7 +172,8 @@ pub enum OpenError {
     },
     /// The file was written by a newer version of Tidelog.
     #[error(
-        "{} has format {format}, this version reads up to {supported}: start a newer version",
+        "{} has format {format}, but this version only reads formats up to {supported}: \
+         start a newer version",
         path.display()
     )]
     NewerFormat {

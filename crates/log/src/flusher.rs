@@ -25,8 +25,8 @@ pub trait Flusher: Send + Sync + fmt::Debug {
     fn submit(&self, job: Arc<dyn FlushJob>);
 }
 
-/// The broker's submitted but unfinished flushes. If the oldest one never changes, the disk is
-/// hung.
+/// The broker's flushes that were submitted and have not finished. If the same flush stays the
+/// oldest for a long time, the disk is hung.
 #[derive(Debug, Default)]
 pub struct InFlightFlushes {
     last: AtomicU64,

@@ -172,7 +172,7 @@ impl Inspected {
             ));
         }
         let bytes = original.iter().try_fold(0_u32, |sum, part| sum.checked_add(part.bytes));
-        self.appended_bytes = bytes.ok_or("body exceeds 4 GiB")?;
+        self.appended_bytes = bytes.ok_or("its size before compaction exceeds 4 GiB")?;
         self.table.original = Some(original.clone());
         Ok(self)
     }
@@ -187,14 +187,14 @@ impl Inspected {
         };
         if !parts_wanted.contains(&body.len()) {
             return Err(format!(
-                "a {kind:?} entry cannot have {} batches or other payloads",
+                "the body of a {kind:?} entry cannot consist of {} batches or other parts",
                 body.len()
             ));
         }
         let mut inspected = Self::default();
         for part in body {
             let bytes =
-                u32::try_from(part.len()).map_err(|_| "payload exceeds 4 GiB".to_owned())?;
+                u32::try_from(part.len()).map_err(|_| "one part of it exceeds 4 GiB".to_owned())?;
             let crc = if kind == Kind::Records {
                 let info = envelope::inspect_batch(part)?;
                 if verify {
@@ -209,7 +209,7 @@ impl Inspected {
             };
             inspected.table.parts.push(Part { bytes, crc });
             let sum = inspected.appended_bytes.checked_add(bytes);
-            inspected.appended_bytes = sum.ok_or("body exceeds 4 GiB")?;
+            inspected.appended_bytes = sum.ok_or("its total size exceeds 4 GiB")?;
         }
         Ok(inspected)
     }

@@ -1,6 +1,6 @@
 //! The durability that an acknowledgement guarantees for a topic's records.
 
-/// How a majority of a partition's replicas must have stored a record before it is acknowledged.
+/// How durably a majority of a partition's replicas must store a record before it is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
     /// Synced to disk. The record survives a simultaneous power loss on all machines.

@@ -16,8 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The environment variable that lists the enabled failpoints, each with a count of at least 1.
 pub const VARIABLE: &str = "TIDELOG_FAILPOINT";
 
-/// The moment at which a failpoint kills the process, relative to its operation (the step), such as
-/// a write or an fsync.
+/// When a failpoint kills the process: before, during or after a step such as a write or an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
     /// Before the step starts.

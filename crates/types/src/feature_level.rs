@@ -98,7 +98,7 @@ pub const FEATURES: [Feature; 7] = [
     },
 ];
 
-/// The levels that a build supports, both ends included. Displayed as `1 to 5`, or `1` alone.
+/// The inclusive range of levels that a build supports. Displayed as `1 to 5`, or `1` alone.
 ///
 /// Invariant: `min <= max`. A range decoded from a peer may violate this, and is then empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

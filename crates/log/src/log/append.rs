@@ -108,9 +108,9 @@ fn place_all(
 }
 
 impl State {
-    /// Caches one entry and returns its memory cost. Segment boundaries are decided here and not in
-    /// the flush, because the state machine can apply an entry before it is flushed and must know
-    /// where to write a checkpoint.
+    /// Caches one entry, decides whether it starts a new segment, and returns its memory cost. That
+    /// decision cannot wait for the flush: the state machine may apply the entry first, and must
+    /// know where segments start so that it can write their checkpoints.
     fn cache_entry(
         &mut self,
         entry: NewEntry,

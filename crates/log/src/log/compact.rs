@@ -383,9 +383,9 @@ fn each_key(
     batch::each_key(part, inflate_bytes_max, each).is_ok()
 }
 
-/// Converts a record's `offset`, as decoded from a batch whose bytes have the base offset `base`,
-/// to its offset in the partition. The two can differ, because the bytes of a cached batch may not
-/// have the assigned base offset yet.
+/// Returns a record's offset in the partition. The bytes of a cached batch may not have their
+/// assigned base offset yet, so the decoded `offset` is relative to `base`, the base offset in
+/// those bytes.
 fn placed(info: &Info, base: Offset, offset: Offset) -> Offset {
     info.base_offset.plus(offset.0 - base.0)
 }

@@ -10,8 +10,8 @@ use crate::disk::{self, Disk};
 use crate::error::Error;
 use crate::wire::Reader;
 
-/// How far a log is compacted. Understating it only repeats work. Overstating it would let
-/// compaction remove tombstones while the records that they delete still exist.
+/// How far a log is compacted. Offsets that are too low only cause repeated work. Offsets that are
+/// too high would let compaction remove tombstones while the records that they delete still exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compacted {
     /// Below this offset, each key has at most one record.

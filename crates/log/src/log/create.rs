@@ -132,7 +132,7 @@ impl Log {
             });
         }
         let noted = env.votes.delete_now(group);
-        noted.map_err(OpenError::failed("record in votes.log the deletion of", dir.clone()))?;
+        noted.map_err(OpenError::failed("update votes.log for the deletion of", dir.clone()))?;
         for dir in [dir.clone(), sibling_dir(env, group, "new"), sibling_dir(env, group, "old")] {
             disk::remove_tree(&*env.disk, &dir).map_err(io("remove"))?;
         }

@@ -109,8 +109,8 @@ impl Log {
             (Arc::clone(state.last()), state.written.next_index())
         };
         let bytes = segment.end();
-        // If a concurrent flush rolls this segment, that flush syncs the entries that are written
-        // to it after our sync.
+        // A concurrent flush may write more entries to this segment and then roll it. That flush
+        // syncs those entries itself.
         if let Err(err) = self.sync_segment(&segment) {
             self.poison(err);
             self.mark_behind_if_unsynced();

@@ -23,8 +23,8 @@ pub type Done = Box<dyn FnOnce(Result<(), Arc<io::Error>>) + Send>;
 /// A callback that runs after each flush. It has the same restrictions as [`Done`].
 pub type Listener = Arc<dyn Fn() + Send + Sync>;
 
-/// Returns a number for each new segment file (its generation), which seeds the file's CRCs. The
-/// numbers are random in production and reproducible in tests.
+/// Returns the generation of each new segment file: a number that seeds the file's CRCs.
+/// Generations are random in production and reproducible in tests.
 pub type Generations = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The broker-wide resources that a log uses.
@@ -84,9 +84,9 @@ impl Config {
 pub struct Opened {
     /// The recovered log.
     pub log: Arc<Log>,
-    /// The bytes of an incomplete last write (a torn tail) that were discarded; see
-    /// [`Log::has_torn_marker`]. If the segment reuses an old file, this includes the old data
-    /// after that write.
+    /// How many bytes recovery discarded as an incomplete last write (a torn tail). If the segment
+    /// reuses an old file, this includes the old data after that write. See also
+    /// [`Log::has_torn_marker`].
     pub torn_bytes: u64,
     /// The indexes of corrupt checkpoints, which were removed. Their segments now have no
     /// checkpoint.

@@ -22,7 +22,7 @@ impl FlushJob for Log {
         // more flusher thread, and the others stay free for other logs.
         let _running = self.submitted.begin(self.env.votes.in_flight());
         // The order matters on a nearly full disk: log entries get the remaining space first, then
-        // checkpoint (snapshot) files, then index files.
+        // checkpoint files, then index files.
         let flushed = self.flush_pending().and_then(|()| self.write_checkpoints());
         match flushed {
             Ok(()) => {
@@ -146,9 +146,9 @@ impl Log {
         self.me.clone()
     }
 
-    /// Notifies listeners, records how far the log is synced and updates the cache, if the written
-    /// or synced end has moved from `before`. This runs after the completion callbacks, so it adds
-    /// no latency to them.
+    /// Notifies listeners, records how far the log is synced and updates the cache. Does nothing if
+    /// the log's written end and synced end still equal `before`. This runs after the completion
+    /// callbacks, so it does not delay them.
     fn flushed(&self, before: (LogIndex, LogIndex)) {
         let (written_end, synced_end, listeners, last) = {
             let state = self.state();

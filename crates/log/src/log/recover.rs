@@ -75,9 +75,9 @@ impl Log {
         // If the disk filled up while this log was created, its record in `votes.log` may still be
         // unwritten. Write it before moving the log's directory into place.
         let noted = env.votes.retry_pending(group);
-        noted.map_err(OpenError::failed("record in votes.log the creation of", dir.clone()))?;
+        noted.map_err(OpenError::failed("update votes.log for the creation of", dir.clone()))?;
         if !finish_switch(&env, group).map_err(OpenError::io("open", dir.clone()))? {
-            return Err(OpenError::Missing { group, reason: "it has no directory" });
+            return Err(OpenError::Missing { group, reason: "its directory does not exist" });
         }
         let mut recovery = Recovery {
             env: &env,
@@ -232,8 +232,7 @@ impl Recovery<'_> {
     }
 
     /// Removes the files that were left behind when a crash interrupted the deletion of old
-    /// segments. Any other checkpoint (snapshot) file without its segment means that a segment was
-    /// lost.
+    /// segments. Any other checkpoint file without its segment means that the segment was lost.
     fn sweep(&self, names: &Names, first: LogIndex) -> Result<(), OpenError> {
         let remove = |index: LogIndex, extension| {
             let path = self.dir.join(file_name(index, extension));

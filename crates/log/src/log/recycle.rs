@@ -30,8 +30,8 @@ pub(super) struct RecycledFiles {
     begun: [usize; RECYCLE_ROUNDS],
     /// The files available for reuse, oldest first.
     kept: VecDeque<RecycledFile>,
-    /// If the active segment reuses a file that may still hold a deleted segment's data: the
-    /// cleaning round in which that segment was deleted.
+    /// Set while the active segment reuses a file that may still hold a deleted segment's data. The
+    /// value is the cleaning round in which that segment was deleted.
     taken: Option<usize>,
 }
 
@@ -121,9 +121,8 @@ impl Log {
             state.recycled_files.taken = None;
             Arc::clone(state.last())
         };
-        // Cut the old data off the reused file, and sync that now. When the segment is rolled
-        // later, there is nothing left to cut off, so the roll assumes that the file's length is
-        // durable.
+        // Cut the old data off the reused file, and sync the new length now. A later roll of this
+        // segment will find nothing to cut off, and will assume that the length is already durable.
         if last.holds_leftovers() && last.release_preallocated()? {
             self.sync_segment(&last)?;
         }

@@ -4,9 +4,9 @@
 //! header stores the chain checksum that this segment must end with. So whichever replica sends the
 //! entries, the repaired segment provably holds the same ones as before, and Raft sees no change.
 //!
-//! A repair must not require anything more from the other replica, such as being up to date. If
-//! this replica is the leader, its followers may be unable to catch up until the corrupt entries
-//! can be sent.
+//! A repair must not require the other replica to be up to date, or anything else beyond having the
+//! entries. If this replica is the leader, its followers may be unable to catch up until the repair
+//! has finished.
 //!
 //! The other replica may have compacted the entries more or less than this one. The segment is
 //! therefore marked as uncompacted, and the next compaction processes it again.

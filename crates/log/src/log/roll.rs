@@ -18,8 +18,8 @@ impl Log {
         self.segment_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Requests a roll if `met`, the error of a read, shows that the active segment is unreadable.
-    /// Only closed segments can be repaired, so the segment has to be rolled first.
+    /// Requests a roll if the read error `met` shows that the active segment is unreadable. Only
+    /// closed segments can be repaired, so the segment has to be rolled first.
     pub fn close_unreadable(&self, met: &Error) {
         let Error::Io { path, source, .. } = met else { return };
         let is_last = *path == self.state().last().path;

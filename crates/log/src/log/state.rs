@@ -78,8 +78,8 @@ pub(super) struct State {
     pub(super) syncs: bool,
     /// The segments, oldest first. There is always at least one.
     pub(super) segments: VecDeque<Arc<Segment>>,
-    /// For each segment that an unwritten entry starts and whose file does not exist yet: the state
-    /// of the log just before that segment.
+    /// The state of the log just before each planned segment. A segment is planned when its first
+    /// entry has been appended but its file does not exist yet.
     pub(super) planned: VecDeque<LogTail>,
     /// The size that the newest segment will have once all entries are written. Its file may not
     /// exist yet.

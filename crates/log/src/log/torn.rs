@@ -2,8 +2,8 @@
 //! end of a log.
 //!
 //! Recovery cannot tell a write that a crash interrupted from an acked write that was corrupted
-//! afterwards, so the replica may have discarded entries that it acked. It must be careful in
-//! elections until it has compared its log with the other replicas. An empty file in the log's
+//! afterwards, so the replica may have discarded entries that it acked. Its voting is therefore
+//! restricted until it has compared its log with the other replicas. An empty file in the log's
 //! directory preserves that restriction across restarts. Versions that don't know the file ignore
 //! it.
 

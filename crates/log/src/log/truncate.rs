@@ -45,7 +45,7 @@ impl Log {
             let end = last.map_or(first, LogIndex::next);
             if end < first {
                 return Err(Error::Refused {
-                    reason: format!("cannot truncate to {end}, the log begins at {first}"),
+                    reason: format!("cannot truncate at index {end}: the log begins at {first}"),
                 });
             }
             if end >= self.log_tail().next_index() {

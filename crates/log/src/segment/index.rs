@@ -102,9 +102,9 @@ impl Index {
         Some(self.points[count.checked_sub(1)?])
     }
 
-    /// Removes the entries from Raft index `index` on from the sparse index. The segment's newest
-    /// timestamp is not recomputed, so it may belong to a truncated entry. That is safe: a search
-    /// by time may start too early, but never too late.
+    /// Removes the entries at or after Raft index `index` from the sparse index. The segment's
+    /// newest timestamp is not recomputed, so it may belong to a truncated entry. That is safe: a
+    /// search by time may start too early, but never too late.
     pub(crate) fn truncate(&mut self, index: LogIndex) {
         let keep = self.points.partition_point(|point| point.index < index);
         self.points.truncate(keep);

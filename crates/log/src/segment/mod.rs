@@ -425,8 +425,8 @@ impl Segment {
         lock(&self.truncations).len()
     }
 
-    /// Whether the bytes below `end` are unchanged since an earlier moment, at which the segment
-    /// had been truncated `truncations` times.
+    /// Whether the bytes below `end` are unchanged since a reader saw the segment. `truncations` is
+    /// the number of times that the segment had been truncated by then.
     fn intact(&self, truncations: usize, end: u64) -> bool {
         !self.dead.load(Ordering::Acquire)
             && lock(&self.truncations)[truncations..].iter().all(|cut| *cut >= end)

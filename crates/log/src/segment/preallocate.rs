@@ -90,9 +90,9 @@ impl Segment {
     }
 }
 
-/// Counts the bytes of torn data between the last valid entry, which ends at `position`, and the
-/// file's `end`. Trailing zeros don't count. In a recycled file the result is either 0 or the whole
-/// rest, because torn data cannot be told from the file's old contents.
+/// Counts the bytes that an incomplete write left between the last valid entry, which ends at
+/// `position`, and the file's `end`. Trailing zeros don't count. In a reused file, such bytes look
+/// like the old contents, so the result is either 0 or everything up to `end`.
 pub(crate) fn torn_bytes(
     file: &dyn File,
     generation: u64,

@@ -63,7 +63,7 @@ impl Head {
             index: None,
             reason: reason.to_owned(),
         };
-        let head = bytes.get(..HEAD_BYTES).ok_or_else(|| corrupt("too short"))?;
+        let head = bytes.get(..HEAD_BYTES).ok_or_else(|| corrupt("header is truncated"))?;
         let mut reader = Reader::new(head);
         if &reader.array::<8>() != MAGIC {
             return Err(corrupt("not a votes file"));
@@ -97,9 +97,9 @@ pub(super) struct VotesFile {
     generation: u64,
     /// The sequence number of the next record. All earlier records are synced.
     next: u64,
-    /// Whether the newest votes still lack a following record. Recovery needs such a record as
-    /// proof that they were synced. Without it, recovery would mistake corruption of those votes
-    /// for an interrupted write.
+    /// Whether the newest votes still need a record after them. Recovery takes such a record as
+    /// proof that the votes were synced. Without it, recovery would mistake corruption of those
+    /// votes for an interrupted write.
     unsealed: bool,
 }
 
@@ -175,9 +175,9 @@ impl VotesFile {
 
     /// Appends and syncs `records`, and returns the bytes written.
     ///
-    /// If `seal` is set and there are no records, it appends an empty record, unless the last votes
-    /// are already followed by one that shows that they were synced. `urgent` means that the
-    /// records hold new votes or other changes that must not be lost.
+    /// `urgent` means that the records hold new votes or other changes that must not be lost.
+    /// Recovery needs a later record as proof that such changes were synced. If that proof is still
+    /// missing, `seal` is set and `records` is empty, this appends an empty record.
     pub(super) fn append(
         &mut self,
         records: &[(RaftGroupId, VoteRecord)],

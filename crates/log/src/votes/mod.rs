@@ -226,9 +226,9 @@ impl VotesLog {
     }
 
     /// Writes the changed commit positions and synced indexes, and starts syncing the logs that ack
-    /// before fsync. It also makes sure that a record follows the last votes, so that their
-    /// corruption cannot be mistaken for an interrupted write. Call it about once a second, and
-    /// before a planned shutdown.
+    /// before fsync. It also makes sure that another record follows the newest votes, so that
+    /// recovery cannot mistake a corrupt vote for an interrupted write. Call it about once a
+    /// second, and before a planned shutdown.
     pub fn tick(&self) {
         self.state().seal = true;
         self.submit();

@@ -24,8 +24,9 @@ impl VotesLog {
     }
 }
 
-/// One deferred sync job per log. The jobs run sequentially on one flusher thread, so that these
-/// background syncs don't delay the syncs that producers are waiting for.
+/// A queue of jobs that sync already acknowledged entries, at most one job per log. The jobs run
+/// sequentially on one flusher thread, so that they don't delay the syncs that producers are
+/// waiting for.
 #[derive(Default)]
 pub(super) struct Unsynced {
     jobs: Mutex<BTreeMap<RaftGroupId, Weak<dyn FlushJob>>>,

@@ -7,9 +7,9 @@ use crate::Offset;
 
 /// A validated batch, together with the base offset and leader epoch that the log gave it.
 ///
-/// The cache holds a batch as its producer sent it, so its first 16 bytes are not those that a
-/// consumer must see. Keeping the right ones apart lets a vectored write send the batch without
-/// copying it.
+/// The cache holds a batch as its producer sent it, without the assigned base offset and leader
+/// epoch in its first 16 bytes. This type keeps the corrected 16 bytes separately, so that a
+/// vectored write can send the batch without copying it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedBatch {
     stamp: [u8; STAMP_BYTES],

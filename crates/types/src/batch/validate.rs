@@ -64,10 +64,10 @@ impl Rules {
 /// Compressed records are decompressed, which can take long: do not call this on an async worker
 /// for a compressed batch. They are never compressed again.
 ///
-/// Searches by time trust the max timestamp in the header, and some clients leave it at -1. If it
-/// is not the largest record timestamp, the returned batch has the right value and a new CRC.
-/// With [`Rules::log_append_time`], it gets that time as its max timestamp, and the attribute that
-/// tells consumers to use it for every record. Otherwise it shares the bytes of `batch`.
+/// Searches by time trust the max timestamp in the header, and some clients leave it at -1. If that
+/// field is not the largest record timestamp, the returned batch has the right value and a new CRC.
+/// With [`Rules::log_append_time`], the field is set to that time, and an attribute tells consumers
+/// to use it for every record. A batch that needs no change is not copied.
 ///
 /// # Errors
 /// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.

@@ -28,8 +28,8 @@ pub(super) struct Pool {
 /// Which files may be closed to free a file descriptor.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Victim {
-    /// A file that is synced and has not been used since the previous search for a file to close
-    /// checked it (the CLOCK algorithm).
+    /// A file that is synced and has not been used since it was last considered for closing (the
+    /// CLOCK algorithm).
     Idle,
     /// Any file with no operation in progress.
     Unused,

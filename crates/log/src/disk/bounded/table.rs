@@ -56,8 +56,8 @@ impl Table {
 
     pub(super) fn opened(&self, handle: &Arc<Handle>) {
         let mut entries = self.entries.locked();
-        // A rename opens the files that it affects, and a file's owner may have dropped its handle
-        // meanwhile. Don't add such a handle back to the table.
+        // A rename opens the files that it affects, even if their owners drop their handles
+        // meanwhile. Don't add a dropped handle back to the table.
         if entries.paths.contains_key(&handle.id) {
             entries.open.insert(handle.id, Arc::clone(handle));
         }
