@@ -138,8 +138,8 @@ pub(super) enum Class {
 }
 
 impl Session {
-    /// Reads records through any broker. Keep the second value until the response is sent: it
-    /// reserves the response's memory.
+    /// Reads records through any broker. Also returns the response's memory reservation, which the
+    /// caller must keep until the response is sent.
     #[inline(never)]
     pub fn fetch_records(
         &self,

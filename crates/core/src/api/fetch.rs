@@ -100,8 +100,9 @@ impl Session {
         .boxed()
     }
 
-    /// Opens a reader for one poll of a consumer that keeps its own position. A quorum is asked only
-    /// before an offset is reported as out of range, so polling leaves idle partitions quiesced.
+    /// Opens a reader for one poll of a consumer that keeps its own position. The leader confirms
+    /// its leadership with a quorum only before it reports an offset as out of range, so polling
+    /// does not restart the Raft heartbeats of an idle partition.
     ///
     /// # Errors
     /// As for [`Session::reader`], and if this broker does not lead in exactly `leader_epoch`.

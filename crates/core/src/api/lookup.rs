@@ -78,8 +78,8 @@ impl Session {
     }
 }
 
-/// Returns the partition if this broker leads it in exactly the client's leader epoch, or the client
-/// names none.
+/// Returns the partition if this broker leads it. If the client gives a leader epoch, that must be
+/// the current one.
 pub(super) fn serving_in_epoch(
     cluster: &Cluster,
     group: RaftGroupId,

@@ -1,5 +1,5 @@
 //! Finds a position in a partition that this broker leads: confirms the leadership, then resolves
-//! an offset, a time or a bound.
+//! an offset, a time, or the start or end of the log.
 
 use std::sync::Arc;
 

@@ -1,10 +1,12 @@
 //! This broker's side of the handshake, in which brokers exchange identities before Raft runs.
 //!
 //! A restarted broker does not report its cluster id until it has caught up with the metadata.
-//! Before that its list of registered brokers may be incomplete, and a broker with a wiped disk
-//! would conclude that it may join. It does report its incarnation (which counts the data
-//! directories that its broker id has had) from the start. That shows peers that it has data, so
-//! they wait for it.
+//! Before that, its list of registered brokers may be incomplete, and a peer with a wiped disk
+//! would conclude that it may join.
+//!
+//! The restarted broker does report its incarnation from the start. This number counts the data
+//! directories that its broker id has had. It shows peers that the broker has data, so they wait
+//! for the broker to catch up.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};

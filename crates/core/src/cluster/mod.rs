@@ -109,9 +109,9 @@ impl Cluster {
         if machine.cluster().is_none() {
             return Some("the cluster is forming".to_owned());
         }
-        // Wait until the metadata lists this broker's current software version. The version that it
-        // ran before may have supported more feature levels, and an upgrade must not be finalized
-        // based on those.
+        // Wait until the metadata lists this broker's current software version. The previous
+        // version may have supported more feature levels, and the cluster must not finalize an
+        // upgrade to a level that this broker no longer supports.
         let is_registered = |broker: &Broker| {
             !broker.addresses.is_empty() && broker.software.as_ref() == Some(&self.software)
         };

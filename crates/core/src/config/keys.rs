@@ -99,7 +99,7 @@ keys! {
     "seeds": Vec<HostPort> = seeds;
     "Internal addresses of brokers in an existing cluster that this broker joins. The broker waits until at least one of them responds."
     "listener.client.bind": HostPort = listener.client.bind;
-    "The address on which the broker serves clients. It must be reachable from where they run."
+    "The address on which the broker serves clients. Clients must be able to reach it."
     "listener.client.advertised": Option<HostPort> = listener.client.advertised;
     "The address that clients are told to connect to. Defaults to `bind`. If it is wrong, clients can bootstrap but cannot reach the other brokers."
     "listener.internal.bind": HostPort = listener.internal.bind;
@@ -177,9 +177,9 @@ keys! {
     "groups.coordinators": u32 = groups.coordinators in "1" to "1000";
     "The number of group coordinators: the Raft groups that consumer groups are spread across. It is fixed when the first consumer group is created. With too few, busy groups share a leader. With too many, idle coordinators cost CPU."
     "kafka.auto_create_topics": bool = kafka.auto_create_topics;
-    "Whether a Kafka client creates a topic by asking for its metadata, as with Kafka's `auto.create.topics.enable`. If it is on, a misspelt name creates a topic."
+    "Whether a Kafka client's metadata request for a missing topic creates that topic, as with Kafka's `auto.create.topics.enable`. If it is on, a misspelt name creates a topic."
     "kafka.default_partitions": u32 = kafka.default_partitions in "1" to "10000";
-    "The number of partitions of a topic that a Kafka client creates without giving one, as with Kafka's `num.partitions`."
+    "The partition count of a new topic if the Kafka client that creates it does not specify one, as with Kafka's `num.partitions`."
     "kafka.group_initial_rebalance_delay": Span = kafka.group_initial_rebalance_delay in "0ms" to "5m";
     "How long the first rebalance of an empty classic group waits for more members. A short delay causes more rebalances when many members start together, and a long one delays the first record."
     "kafka.group_session_timeout": Span = kafka.group_session_timeout in "3s" to "30m";

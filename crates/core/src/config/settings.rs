@@ -13,7 +13,7 @@ use super::{Config, ConfigError, HostPort, ListenerConfig, Span, check, load};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The keys that have no field of their own here.
+    /// All keys other than the Kafka keys.
     pub config: Config,
     /// The keys in `listener.kafka` and `kafka`.
     pub kafka: KafkaConfig,
@@ -31,7 +31,7 @@ pub struct KafkaConfig {
     pub advertised: Option<HostPort>,
     /// Whether a metadata request may create a topic.
     pub auto_create_topics: bool,
-    /// The number of partitions of a topic whose creator gives none.
+    /// The partition count of a new topic, if the client does not specify one.
     pub default_partitions: u32,
     /// How long the first rebalance of a classic group waits for more members.
     pub group_initial_rebalance_delay: Span,

@@ -165,8 +165,9 @@ fn has_work(cluster: &Cluster, lost: &BTreeSet<BrokerId>, live: &BTreeSet<Broker
 }
 
 /// Whether a partition may be reassigned. A partition without a quorum cannot move, and its brokers
-/// may return with their data intact, which would make the copy pointless. It is reassigned anyway
-/// if one of its brokers is draining or was declared lost (`draining`).
+/// may return with their data intact, which would make the copy pointless. Such a partition is
+/// still reassigned if one of its brokers is in `draining`: those that are being drained or were
+/// declared lost.
 fn may_leave(
     partition: &Partition,
     draining: &BTreeSet<BrokerId>,

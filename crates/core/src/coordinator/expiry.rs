@@ -26,7 +26,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Members' heartbeats may then be waiting unread, so their timeouts are restarted.
 const STALL_THRESHOLD: Duration = Duration::from_millis(900);
 
-/// The timeout of a proposal. The next check proposes the command again.
+/// The timeout of a proposal. After a timeout, the next check proposes the command again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a coordinator's new leader waits for current metadata before it matches subscriptions

@@ -27,8 +27,8 @@ impl FaultyDisk {
 }
 
 impl Faults {
-    /// Runs the disk operation `made`, unless an error is injected instead. The failpoints before
-    /// and after it are where a test can kill the process.
+    /// Runs the disk operation `made`, unless an error is injected instead. A test can kill the
+    /// process at a failpoint just before or after the operation.
     fn step<T>(
         &self,
         target: Target,

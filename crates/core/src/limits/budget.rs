@@ -1,7 +1,8 @@
 //! Memory budgets, which bound the bytes that in-flight requests and responses hold.
 //!
-//! When a budget is exhausted, gRPC producers are told to retry and consumers get smaller responses.
-//! Kafka's protocol has no such error, so its front end stops reading the connection and tries again.
+//! When a budget is exhausted, gRPC producers are told to retry and consumers get smaller
+//! responses. Kafka's protocol has no error that means "slow down", so the Kafka front end stops
+//! reading the connection until it can reserve the memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -251,7 +251,7 @@ pub const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The largest Kafka request in bytes, as in Kafka, unless `limits.receive_bytes` is lower.
 pub const KAFKA_REQUEST_BYTES_MAX: usize = 100 << 20;
 
-/// The most produce requests that a Kafka connection may have without a response.
+/// The most produce requests that may be waiting for a response on one Kafka connection.
 pub const KAFKA_PIPELINE_MAX: usize = 128;
 
 /// The size at which a Kafka fetch response is full, in bytes.

@@ -356,9 +356,9 @@ fn rows() -> Vec<Row> {
             "the connection is closed",
         ),
         row(
-            "produce requests without a response on a Kafka connection",
+            "produce requests waiting for a response on one Kafka connection",
             KAFKA_PIPELINE_MAX.to_string(),
-            "the connection is not read",
+            "the broker stops reading the connection",
         ),
         row(
             "size of a Kafka fetch response, apart from its first batch",

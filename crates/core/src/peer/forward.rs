@@ -23,7 +23,7 @@ pub(crate) trait Rpc: Message {
     /// The gRPC method.
     const PATH: &'static str;
 
-    /// Whether the receiver may hold the request for long before it responds.
+    /// Whether the receiver may hold the request for a long time before it responds.
     fn is_long_poll(&self) -> bool {
         false
     }

@@ -145,7 +145,7 @@ fn count(core: &Core, before: Leadership, now: Leadership) {
     }
 }
 
-/// The leaderships of this broker that the metadata does not have yet.
+/// The leaderships of this broker that are not recorded in the metadata yet.
 fn pending_reports(cluster: &Cluster) -> Vec<LeaderReport> {
     let machine = cluster.machine();
     let report = |replica: Arc<Replica>| {

@@ -295,8 +295,8 @@ async fn leave(cluster: &Arc<Cluster>, groups: Vec<(RaftGroupId, LogIndex)>) -> 
     reported.is_ok() && all
 }
 
-/// Deletes a replica. If its Raft group lives on, `released` is the index of the membership that
-/// removed this node.
+/// Deletes a replica. If the partition has moved to other brokers, `released` is the log index of
+/// the Raft membership that removed this node.
 async fn delete_replica(cluster: &Cluster, group: RaftGroupId, released: LogIndex) -> bool {
     cluster.hosted.remove(group);
     match cluster.node.delete_replica(group, released).await {

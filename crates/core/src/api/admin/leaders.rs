@@ -95,7 +95,7 @@ impl Admin {
                 Err(no_leader(format!("broker {} won the election instead", new.broker_id)))
             }
             Some(Transferred::Error(error)) => Err(error),
-            None => Err(no_leader("the leader sent no result".to_owned())),
+            None => Err(no_leader("the leader sent no result for the transfer".to_owned())),
         }
     }
 

@@ -67,7 +67,7 @@ impl Admin {
         Self { validate_only, ..self }
     }
 
-    /// The time until the deadline, as the `timeout_ms` of another call of the session.
+    /// The time until the deadline, for use as the `timeout_ms` of another [`Session`] call.
     ///
     /// # Errors
     /// `REQUEST_TIMED_OUT` if the deadline has passed.

@@ -149,7 +149,8 @@ impl Admin {
         };
         let (added, listed) = (partitions - present, assignments.len());
         if listed != added as usize {
-            let message = format!("the request adds {added} partition(s), but assigns {listed}");
+            let message =
+                format!("the request adds {added} partition(s), but assigns replicas for {listed}");
             return Err(Error::new(ErrorCode::InvalidReplicaAssignment, message));
         }
         let target = AssignmentTarget::ExistingTopic { first_partition: present };
@@ -204,7 +205,7 @@ impl Admin {
             else {
                 return Err(Error::new(ErrorCode::UnknownTopicId, format!("no topic has id {id}")));
             };
-            // The usual error would reveal the topic's name.
+            // Replace the usual authorization error, which would reveal the topic's name.
             self.session.authorize(Operation::Delete, Resource::Topic(&name)).map_err(|_| {
                 let message =
                     format!("not authorized: Delete permission on topic {id} is required");

@@ -62,7 +62,7 @@ pub struct BrokerInfo {
     pub free_bytes: Option<u64>,
     /// The maximum number of client connections.
     pub connections_max: u32,
-    /// Whether a Kafka client creates a topic by asking for its metadata.
+    /// Whether a Kafka client's metadata request for a missing topic creates that topic.
     pub auto_create_topics: bool,
     /// The partition count of a new topic, if the Kafka client that creates it does not specify
     /// one.

@@ -212,8 +212,8 @@ fn groups(
 }
 
 /// Asks every surviving broker for the log positions of its replicas of `groups`. If `fence` is
-/// set, each broker also permanently refuses traffic from the `lost` brokers, and lets no other
-/// broker run a recovery for that long. A zero duration releases that lock.
+/// set, each broker also permanently refuses traffic from the `lost` brokers, and grants this
+/// broker an exclusive recovery lock for that duration. A zero duration releases the lock.
 async fn survey(
     cluster: &Cluster,
     lost: &BTreeSet<NodeId>,

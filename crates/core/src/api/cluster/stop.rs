@@ -143,7 +143,7 @@ async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
     let led = groups.filter_map(|group| {
         let status = status(cluster, group)?;
         // Also include Raft groups in which the broker to be stopped is assigned a replica but does
-        // not vote yet. The broker that collects the results would otherwise report them as
+        // not vote yet. Otherwise the broker that collects the results would report them as
         // leaderless.
         let is_named =
             || machine.partition(group).is_some_and(|one| one.brokers().contains(&broker));

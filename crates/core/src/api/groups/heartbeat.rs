@@ -384,7 +384,7 @@ impl Call for LeaveGroupRequest {
         let member = member_id(&self.member_id)?;
         // Before the member leaves, store start offsets for partitions that were added to the
         // group's topics. Once a topic's last subscriber is gone, the group forgets the partition
-        // count and can no longer tell from it which partitions are new.
+        // count that it needs to recognize new partitions.
         let started = new_partitions::start_added(led, group, &led.cluster.machine()).await;
         started.map_err(|err| command_error(led, group, err))?;
         let known = led.coordinator.group(group.as_str());

@@ -103,8 +103,8 @@ impl Session {
         Ok(Brokers { cluster_id: cluster.id.clone(), local: cluster.me.broker, all })
     }
 
-    /// The name of the topic with this id, unless it is deleted or internal. This does not
-    /// authorize the caller: the call that then uses the name does.
+    /// The name of the topic with this id, unless it is deleted or internal. Authorization is left
+    /// to the call that then uses the name.
     #[must_use]
     pub fn topic_name(&self, id: TopicId) -> Option<TopicName> {
         let machine = self.core.running()?.machine();
@@ -141,7 +141,8 @@ impl Session {
             if topics.iter().any(|topic| find(&known, topic).is_none()) {
                 refreshed = cluster.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
             } else if !cluster.has_caught_up() {
-                // With an old partition count, a producer would send keys to the wrong partitions.
+                // Try to catch up after a restart: with an outdated partition count, a producer
+                // would send keys to the wrong partitions.
                 let _ = cluster.catch_up_in_memory(Instant::now() + OPTIONAL_REFRESH_TIMEOUT).await;
             }
             let (machine, live) = (cluster.machine(), cluster.live_brokers());

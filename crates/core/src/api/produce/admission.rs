@@ -158,8 +158,9 @@ fn rules(session: &Session, topic: BatchRules) -> Rules {
     rules
 }
 
-/// Older brokers replicate gzip and snappy batches but cannot decompress them. As leaders they
-/// could not serve such records to `FetchRecords` or `Subscribe`, and they could not compact them.
+/// Rejects gzip and snappy batches until the cluster's feature level allows them. Older brokers
+/// replicate such batches but cannot decompress them, so they could neither compact them nor serve
+/// their records to `FetchRecords` or `Subscribe`.
 fn require_feature_level(cluster: &Cluster, codec: Codec) -> Result<(), Error> {
     if !matches!(codec, Codec::Gzip | Codec::Snappy) {
         return Ok(());

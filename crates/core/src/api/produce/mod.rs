@@ -81,8 +81,9 @@ impl Appender {
         acknowledge(self.session.clone(), admitted).map_ok(|ack| ack.appended)
     }
 
-    /// Like [`Appender::append`], but waits while a limit rejects the batch, at most until
-    /// `deadline`. Once the batch is queued or has failed, returns a future for its acknowledgement.
+    /// Like [`Appender::append`], but retries until `deadline` while a memory, queue or rate limit
+    /// rejects the batch. Once the batch is queued or has failed, returns a future for its
+    /// acknowledgement.
     pub async fn append_when_ready(
         &mut self,
         at: PartitionRef<'_>,
@@ -175,8 +176,8 @@ impl From<Error> for Rejected {
 }
 
 impl Rejected {
-    /// Returns the error for the producer. For an unknown topic, refreshes the metadata first and
-    /// asks for a retry if it changed.
+    /// Returns the error for the producer. For an unknown topic, first refreshes the metadata, and
+    /// tells the producer to retry if the metadata changed.
     async fn into_error(self, session: &Session) -> Error {
         let (cluster, unknown) = match self {
             Self::Because(error) => return error,

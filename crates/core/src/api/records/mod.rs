@@ -18,8 +18,8 @@ use crate::{Error, Session};
 /// The delay before looking up the partition's leader again.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The partition's leader, unless it is unknown or is this broker, or the call may not be
-/// forwarded.
+/// The broker to forward a call to: the partition's leader. Returns `None` if the leader is unknown
+/// or is this broker, or if the call may not be forwarded.
 fn remote_leader(session: &Session, cluster: &Cluster, group: RaftGroupId) -> Option<BrokerId> {
     let (leader, _) = cluster.leader_of(group)?;
     (leader != cluster.me && session.may_forward()).then_some(leader.broker)

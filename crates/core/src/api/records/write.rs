@@ -90,7 +90,7 @@ fn sequence(request: &ProduceRecordsRequest) -> Result<Option<Sequence>, Error> 
     })?;
     match sequence.base_sequence {
         base @ 0.. => Ok(Some((id, epoch, base))),
-        base => Err(invalid(format!("sequence.base_sequence is {base}, it must not be negative"))),
+        base => Err(invalid(format!("sequence.base_sequence is {base}, but must not be negative"))),
     }
 }
 

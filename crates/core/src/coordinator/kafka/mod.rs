@@ -1,7 +1,8 @@
 //! What a coordinator's leader keeps in memory for Kafka clients.
 //!
-//! None of it is replicated, and a new term starts without it. That restarts the timers, makes a
-//! pending member ask for another id, and at worst costs a KIP-848 consumer one more heartbeat.
+//! This state is not replicated, so a new leader starts without it. The timers then restart, a
+//! member that was issued an id but has not joined asks for another, and a KIP-848 consumer needs
+//! at most one more heartbeat.
 
 mod delivery;
 mod pending;

@@ -28,7 +28,7 @@ pub(super) struct Timer {
 
 impl Timer {
     /// Returns the `previous` timer, updated with the member count, if the group is still in the
-    /// same generation and phase (`stage`). Otherwise starts a new timer.
+    /// generation and phase given by `stage`. Otherwise starts a new timer.
     fn observe(previous: Option<Self>, stage: (u32, Phase), members: usize) -> Self {
         let now = Instant::now();
         match previous.filter(|timer| timer.stage == stage) {

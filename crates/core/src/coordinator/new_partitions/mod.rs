@@ -13,11 +13,13 @@
 //! - **While members subscribe**, the group's state lists the topics and their partition counts.
 //!   Every partition beyond that list is new ([`rules::added_while_subscribed`]).
 //! - **While no member subscribes**, the group has only its offsets. A partition above the highest
-//!   committed one is either new, or was left out by a seek or a member that crashed early. It
-//!   counts as new unless its first record is older than the group's commits ([`Candidate`]). This
-//!   compares the clocks of two leaders.
+//!   committed one is either new, or was left out by an offset reset or by a member that crashed
+//!   early. It counts as new unless its first record is older than the group's commits
+//!   ([`Candidate`]). This check compares times from the clocks of two leaders: the partition's and
+//!   the coordinator's.
 //!
-//! Only existing commands are proposed, so no feature level is needed.
+//! This module uses only commands that every broker version understands, so it works at any feature
+//! level.
 
 mod first_records;
 mod rules;

@@ -50,7 +50,7 @@ pub struct ClassicAssignment {
 }
 
 impl Session {
-    /// Waits for the member's assignment. The group's leader brings the assignments of all members.
+    /// Waits for the member's assignment. The group leader's request carries all assignments.
     #[inline(never)]
     pub fn sync_classic_group<'a>(
         &'a self,
@@ -164,7 +164,7 @@ fn check_protocol(classic: &ClassicGroup, request: &ClassicSync<'_>) -> Result<(
     {
         return Ok(());
     }
-    let message = "the member expects another protocol than the group uses";
+    let message = "the member's protocol type or protocol name differs from the group's";
     Err(Error::new(ErrorCode::InconsistentGroupProtocol, message))
 }
 

@@ -1,12 +1,12 @@
-//! ConsumerGroupHeartbeat (KIP-848), on top of the native membership.
+//! ConsumerGroupHeartbeat (KIP-848), built on Tidelog's native (gRPC) group protocol.
 //!
-//! The native protocol was modelled on this one, so the same state machine serves both. What
-//! differs is handled here:
+//! The native protocol was modelled on KIP-848, so the same state machine serves both. This module
+//! handles the differences:
 //!
 //! - The consumer's epoch is the member epoch plus one, because 0 means "join".
-//! - A member epoch rises before the member hears of it, so older epochs are accepted.
+//! - A member's epoch increases before the member is told, so older epochs are accepted.
 //! - The heartbeat returns at once and always carries the assignment.
-//! - The consumer has no revision to acknowledge; see [`Delivery`].
+//! - The consumer does not say which version of its assignment it has seen; see [`Delivery`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -105,8 +105,8 @@ pub(super) fn wire_epoch(epoch: u32) -> i32 {
 /// Removes a member whose partitions the coordinator assigns.
 pub(super) async fn remove(group: &LocalGroup<'_>, member: &MemberId) -> Result<(), Error> {
     // First store start offsets for partitions that were added to the group's topics. Once a
-    // topic's last subscriber has left, the group forgets its partition count and cannot tell from
-    // it which partitions are new.
+    // topic's last subscriber has left, the group forgets the partition count that it needs to
+    // recognize new partitions.
     let machine = group.led.cluster.machine();
     group.with_quorum(new_partitions::start_added(&group.led, &group.name, &machine)).await?;
     let leave = Command::Leave { group: group.name.clone(), member: member.clone() };

@@ -58,7 +58,7 @@ pub struct GroupSummary {
 /// A group with its members.
 #[derive(Clone, Debug)]
 pub struct GroupDescription {
-    /// What a listing shows.
+    /// The fields that also appear in a list of groups.
     pub summary: GroupSummary,
     /// The name of the group's partition assignor. Empty while a classic group is rebalancing.
     pub protocol: String,

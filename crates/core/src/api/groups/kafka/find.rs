@@ -40,8 +40,8 @@ impl Session {
         groups: &'a [String],
     ) -> BoxFuture<'a, Vec<Result<CoordinatorAddress, Error>>> {
         Box::pin(async move {
-            // All groups in the request share one preparation and one deadline, so that the broker
-            // does not wait for an election again for each group.
+            // Make sure only once per request that the coordinators exist. All groups then share
+            // one deadline, so the broker does not wait for an election again for each group.
             let mut prepared = None;
             let mut found = Vec::with_capacity(groups.len());
             for group in groups {

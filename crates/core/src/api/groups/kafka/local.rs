@@ -151,7 +151,7 @@ impl<'a> LocalGroup<'a> {
     }
 }
 
-/// Parses the id of an existing member. No member can have an invalid id.
+/// Parses the id of an existing member. An invalid id is reported as an unknown member.
 pub(super) fn known_member_id(id: &str) -> Result<MemberId, Error> {
     MemberId::new(id).map_err(|err| Error::new(ErrorCode::UnknownMemberId, err.to_string()))
 }

@@ -55,8 +55,9 @@ impl Session {
         })
     }
 
-    /// Returns the committed offsets of the partitions, in order, or all of the group's for `None`.
-    /// An unknown group, topic or partition is not an error: it has no committed offset.
+    /// Returns the committed offsets of `partitions`, in order, or all of the group's offsets if
+    /// `partitions` is `None`. An unknown group, topic or partition is not an error: it has no
+    /// committed offset.
     #[inline(never)]
     pub fn fetch_kafka_offsets<'a>(
         &'a self,

@@ -25,7 +25,7 @@ pub(super) type PartitionKey = (String, u32);
 #[derive(Debug)]
 pub(super) struct DueOffset {
     pub(super) name: PartitionKey,
-    /// The commit is rejected if the topic was re-created with another id.
+    /// The topic's id. The commit is rejected if the topic was re-created with another id.
     pub(super) topic_id: String,
     /// The group epoch in which the partition was assigned to this member.
     pub(super) granted: u32,

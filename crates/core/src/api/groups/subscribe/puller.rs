@@ -76,8 +76,8 @@ pub(super) struct Source {
 #[derive(Debug)]
 pub(super) struct Puller {
     /// A unique id, by which the subscriber discards chunks from an earlier reading task of the
-    /// same partition. The assignment epoch would not do: a partition can be revoked and assigned
-    /// again in the same epoch, and then restart at another offset.
+    /// same partition. The assignment epoch cannot serve as this id: a partition can be revoked and
+    /// assigned again in the same epoch, and then restart at another offset.
     pub(super) number: u64,
     /// The subscription adds one permit to this semaphore for each chunk of records that it wants
     /// the task to read.

@@ -285,9 +285,8 @@ impl Subscriber {
                 Some(assigned) if was.held.is(assigned) => {
                     self.held.insert(name, was.held);
                 }
-                // The partition was assigned to this member anew, in a later group epoch. The
-                // progress made under the earlier assignment can no longer be committed, so drop
-                // it.
+                // The partition was assigned to this member again, in a later group epoch. Progress
+                // made under the earlier assignment can no longer be committed, so drop it.
                 Some(_) => {}
                 // The committed offset was reset (a seek) before the partition was revoked.
                 // Committing our older progress would undo the reset, so drop it.
@@ -385,7 +384,8 @@ impl Subscriber {
     }
 
     /// Sends as many records as the client's flow-control credit and HTTP/2 allow. The partitions
-    /// take turns, with one response each. Returns whether more is waiting for HTTP/2 to accept it.
+    /// take turns, with one response each. Returns whether more responses are waiting for HTTP/2 to
+    /// accept them.
     fn send(&mut self) -> bool {
         loop {
             let Ok(permit) = self.responses.try_reserve() else {
