@@ -28,8 +28,8 @@ const LINGER: Duration = Duration::from_millis(250);
 /// How long the Raft node may take to shut down in the background after its broker is dropped.
 const DROP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Client streams get one quarter (1 / this number) of the shutdown timeout to end. The broker uses
-/// the time before that to transfer its leaderships.
+/// Client streams get the shutdown timeout divided by this number to end. The broker first uses the
+/// rest of the timeout to transfer its leaderships.
 const STREAMS_SHARE: u32 = 4;
 
 /// The bound and advertised addresses of a listener.
@@ -42,7 +42,8 @@ pub struct ListenerAddress {
 }
 
 impl ListenerAddress {
-    /// Unless `advertised` is set, advertises the host of `bind` with the port that was bound.
+    /// Returns the addresses of `listener`. The advertised address defaults to the host of `bind`
+    /// with the port that was actually bound.
     fn of(
         listener: &dyn Listener,
         bind: &HostPort,
@@ -104,8 +105,8 @@ impl Broker {
         Self::builder(config, env).start()
     }
 
-    /// Prepares a broker that needs more than a [`Config`]: the Kafka listener of [`Settings`], or an
-    /// authorizer.
+    /// Returns a builder, for a broker that needs more than a [`Config`]: a Kafka listener, which
+    /// is configured in [`Settings`], or an authorizer.
     pub fn builder(config: impl Into<Settings>, env: Environment) -> Builder {
         Builder { config: config.into(), env, authorizer: Arc::new(AllowAll) }
     }
@@ -179,7 +180,8 @@ impl Broker {
     /// # Errors
     /// See [`RunError`].
     pub async fn wait(&self) -> Result<(), RunError> {
-        // An error means that the broker's background task has ended. Its join handle tells why.
+        // Ignore an error here: it means that the broker's background task has ended, and the
+        // task's join handle gives the reason below.
         let _ = self.ended.clone().wait_for(|ended| *ended).await;
         match self.take_main_task() {
             // An earlier call of `wait` already returned the reason why the broker stopped.

@@ -35,7 +35,8 @@ pub(crate) async fn serve(core: Option<Arc<Core>>, listener: &mut dyn Listener) 
             .serve_connection(TokioIo::new(io), TowerToHyperService::new(router(state)));
         connections.spawn(async move {
             // Limit the connection's lifetime. Otherwise a client that never reads its response
-            // would forever count against the limits on connections and on metrics pages.
+            // would forever count against the limits on connections and on `/metrics` responses in
+            // memory.
             match timeout(limits::HTTP_CONNECTION_TIMEOUT, connection).await {
                 Ok(Ok(())) => {}
                 Ok(Err(err)) => debug!(%err, "HTTP connection failed"),

@@ -4,9 +4,9 @@
 //! clock and randomness. The simulator replaces all four.
 //!
 //! This crate decides nothing about topics, partitions or consumer groups. A protocol front end
-//! reads a request from its wire, opens a `Session` of `tidelog-core`, calls one of its methods and
-//! writes the response. The crate does not depend on Raft, the log or the state machines, so a
-//! front end cannot bypass authorization, limits or metrics.
+//! decodes a request, opens a `Session` of `tidelog-core`, calls one of its methods and writes the
+//! response. The crate does not depend on Raft, the log or the state machines, so a front end
+//! cannot bypass authorization, limits or metrics.
 //!
 //! | Listener | Front end | Callers |
 //! |---|---|---|

@@ -153,8 +153,9 @@ apis! {
 }
 
 impl ApiKey {
-    /// The versions that `ApiVersions` lists. `Produce` is listed from version 0, or older releases
-    /// of librdkafka would stop compressing (KAFKA-18659).
+    /// The versions that `ApiVersions` lists. It lists `Produce` from version 0, although the
+    /// oldest versions are not served, because older releases of librdkafka would otherwise stop
+    /// compressing (KAFKA-18659).
     #[must_use]
     pub const fn advertised_versions(self) -> RangeInclusive<i16> {
         match self {

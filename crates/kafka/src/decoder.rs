@@ -42,8 +42,8 @@ pub enum DecodeError {
     /// A field that cannot be null has a negative length.
     #[error("a required field is null")]
     Null,
-    /// A varint does not fit 32 bits.
-    #[error("a varint does not fit 32 bits")]
+    /// A varint does not fit in 32 bits.
+    #[error("a varint does not fit in 32 bits")]
     Varint,
 }
 
@@ -51,7 +51,7 @@ pub enum DecodeError {
 /// use a varint instead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Prefix {
-    /// Strings have an `i16`.
+    /// An `i16` prefix, used for strings.
     Short,
     /// An `i32` prefix, used for byte strings and arrays.
     Long,

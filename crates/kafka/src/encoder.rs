@@ -14,7 +14,7 @@ const SHARED_BYTES_MIN: usize = 1024;
 /// An encoded frame with its size prefix. Send it with a vectored write.
 #[derive(Clone, Debug, Default)]
 pub struct Frame {
-    /// No chunk is empty.
+    /// The buffers to send, in order. None of them is empty.
     chunks: VecDeque<Bytes>,
     len: usize,
 }

@@ -63,8 +63,8 @@ where
                 let in_doubt = |error: Error| error.with_maybe_written(true);
                 Box::pin(interrupt_on_stop(core, self.inner.call(request), in_doubt))
             }
-            // Interactive gRPC tools keep the reflection stream open, which would block a stop. End
-            // its requests when the broker stops, and its responses end too.
+            // Interactive gRPC tools keep the reflection stream open, which would block a shutdown.
+            // End the request stream when the broker stops, which also ends the response stream.
             "ServerReflectionInfo" => {
                 let until_stop = |body| BodyStream::new(body).take_until(core.stopped());
                 let request = request.map(|body| Body::new(StreamBody::new(until_stop(body))));

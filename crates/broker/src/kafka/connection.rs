@@ -166,7 +166,7 @@ async fn write_responses(
         }
         let written = timeout(limits::MESSAGE_TIMEOUT, io.write_all_buf(&mut frame)).await;
         written
-            .map_err(|_| Closed::Failed("the client does not read its response".to_owned()))??;
+            .map_err(|_| Closed::Failed("the client read a response too slowly".to_owned()))??;
     }
     Ok(())
 }

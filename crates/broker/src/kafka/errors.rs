@@ -1,7 +1,8 @@
-//! Maps the core's errors to the codes that Kafka clients expect.
+//! Maps the errors of `tidelog-core` to the codes that Kafka clients expect.
 //!
-//! Codes below 1000 are Kafka's own. But a client handles only the codes that Kafka sends for that
-//! API: the Java consumer, for example, throws on any other in a fetch response.
+//! Tidelog's error codes below 1000 are the same as Kafka's. But for each API, a client handles
+//! only the codes that Kafka sends for it. The Java consumer, for example, throws an exception on
+//! any other code in a fetch response.
 
 use tidelog_core::{Core, Error};
 use tidelog_kafka::code;

@@ -147,8 +147,8 @@ impl Poll {
     async fn wait(&mut self, deadline: Instant) {
         let readers = self.slots.iter_mut().filter_map(|slot| slot.reader.as_mut().ok());
         let (changed, at, _) = select_all(readers.map(|it| it.changed(deadline).boxed())).await;
-        // `at` indexes the readers. It also indexes `slots`, because a fetch waits only if every
-        // slot has a reader.
+        // `at` is an index into `readers`. It is valid for `slots` too, because a fetch waits only
+        // if every partition has a reader.
         if let Err(error) = changed {
             self.slots[at].reader = Err(error);
         }

@@ -167,7 +167,7 @@ async fn create_missing(cx: &Context, requested: &[TopicRef], layouts: &mut Layo
     let partitions = cx.core.kafka_config().default_partitions;
     let topics = names.into_iter().map(|name| NewTopic { name, partitions, ..Default::default() });
     let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
-    // After a failure of the whole call, the topics stay unknown and the client asks again.
+    // If the whole call fails, the response reports the topics as unknown and the client retries.
     let Ok(created) = cx.session.create_topics(request).await else { return };
     let deadline = Instant::now() + LEADERS_TIMEOUT;
     for (at, result) in positions.into_iter().zip(created.results) {

@@ -6,11 +6,12 @@
 //!
 //! # Invariants
 //!
-//! - Responses leave in request order.
+//! - Responses are sent in request order.
 //! - Produce requests overlap, but their batches enter the log in request order. Any other request
 //!   waits for the earlier responses and runs alone.
-//! - Produce, fetch and group requests are never forwarded. The client is sent to the right broker.
-//! - Without memory, a connection is not read. Kafka has no error that means "slow down".
+//! - Produce, fetch and group requests are never forwarded. The client is redirected instead.
+//! - While the memory budget is exhausted, the broker stops reading from the connection, because
+//!   Kafka has no error code that asks a client to slow down.
 //! - A request that cannot be decoded closes its connection, as in Kafka.
 
 mod admin;

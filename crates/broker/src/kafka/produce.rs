@@ -32,7 +32,7 @@ use super::{Context, errors};
 /// or `acks=1`, because Kafka ignores the timeout in those modes.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// The most entries in [`Producer::retrying`].
+/// The maximum number of entries in [`Producer::retrying`].
 const RETRYING_MAX: usize = 1024;
 
 /// Identifies one producer's batches to one partition: (topic name, topic id, partition, producer

@@ -11,7 +11,8 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The memory that one frame, or one decoded request other than `Produce`, may use without
-/// reserving it from the memory budget. The broker's memory bound allows this much per connection.
+/// reserving it from the memory budget. The broker's worst-case memory use already includes this
+/// much for each connection.
 pub(super) const UNRESERVED_BYTES: usize = limits::CONNECTION_WINDOW_BYTES as usize / 4;
 
 /// Why the broker closes a connection.
@@ -37,7 +38,7 @@ pub(super) enum Rejection {
     Truncated { received: usize },
     #[error("the request did not arrive completely within {:?}", limits::MESSAGE_TIMEOUT)]
     Slow,
-    #[error("no memory became free for a request that needs {0} bytes (limits.receive_bytes)")]
+    #[error("timed out waiting for {0} bytes of memory for a request (limits.receive_bytes)")]
     Memory(usize),
     #[error(transparent)]
     Request(#[from] RequestError),

@@ -3,13 +3,13 @@
 //! 1. Each member keeps the partitions that it owns, if it still subscribes to their topics.
 //! 2. Each unowned partition goes to the subscriber with the fewest partitions. Topics with the
 //!    fewest subscribers go first, because they leave the least choice.
-//! 3. While a partition can move to a member that has at least two fewer partitions than its owner,
-//!    it moves: from the most loaded member to the least loaded one.
+//! 3. Partitions move from the most loaded member to the least loaded one, until no partition can
+//!    go to a member that has at least two fewer partitions than its owner.
 //!
-//! With identical subscriptions, each move in step 3 takes from a member above its quota (its even
-//! share of the partitions) and gives to a member below it, so a member loses at most its excess over
-//! the quota. A balanced assignment is left unchanged. To spread each topic as well, a move picks
-//! the topic in which the giving member has the largest surplus over the receiving member.
+//! If all subscriptions are identical, step 3 moves partitions only from members above their even
+//! share to members below it, so a member loses at most its excess. A balanced assignment is left
+//! unchanged. To spread each topic as well, a move picks the topic in which the giving member has
+//! the largest surplus over the receiving member.
 //!
 //! Members with identical subscriptions form a *class*. The work grows with the number of classes,
 //! not with members times topics.

@@ -24,7 +24,8 @@ pub enum State {
 /// - A partition has at most one owner. The group epoch in which that owner got it is higher than
 ///   any epoch in which an earlier owner had it.
 /// - `revocations` lists exactly the owned partitions that are marked as revoking. Every other
-///   owned partition is with its target member, and every partition with a subscriber has an owner.
+///   owned partition belongs to the member that the assignor chose for it.
+/// - Every partition with a subscriber has an owner.
 /// - `topics` contains only topics that a member subscribes to, by name or by pattern.
 /// - `names` lists exactly the topics that are in `topics`, have an owned partition or have a
 ///   committed offset.

@@ -49,10 +49,11 @@
 //! # Differences from Kafka
 //!
 //! - Kafka's coordinator computes changes on the leader and logs the results. Here the log holds
-//!   the requests, and every replica computes the assignment when it applies them. The assignors are
-//!   therefore fixed, and must stay deterministic.
-//! - A native commit never lowers an offset. [`Command::Seek`] does, and it works while the group
-//!   has native members: it grants the partition to its owner again, which fences commits in flight.
+//!   the requests, and every replica computes the assignment when it applies them. The assignors
+//!   therefore cannot change, and must stay deterministic.
+//! - A commit through Tidelog's own API never lowers an offset. [`Command::Seek`] does, and it
+//!   works even while members that use that API are running: it grants the partition to its owner
+//!   again, which fences commits in flight.
 //! - Committed offsets never expire.
 //!
 //! The invariants are listed on [`Machine`], [`Group`] and [`Member`].

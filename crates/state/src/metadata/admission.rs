@@ -74,8 +74,8 @@ impl Machine {
     }
 
     /// Checks a change to the cluster-wide topic defaults. Also checks every topic, because a topic
-    /// may set only one of the minimum and maximum compaction lag and inherit a conflicting other
-    /// one.
+    /// that overrides only the minimum or only the maximum compaction lag can conflict with the new
+    /// default for the other.
     fn admit_defaults(&self, changes: &[ConfigChange]) -> Result<(), Rejection> {
         self.admit_at_level(pairs(changes))?;
         let Some(after) = changed(&self.configs, pairs(changes)) else { return Ok(()) };

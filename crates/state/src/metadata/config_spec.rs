@@ -1,8 +1,10 @@
-//! The topic configs from [`FeatureLevel::KAFKA`](tidelog_types::FeatureLevel::KAFKA) on: every key
-//! of Kafka 3 and 4, with the widest range that any of those versions accepts.
+//! The topic configs that are accepted at
+//! [`FeatureLevel::KAFKA`](tidelog_types::FeatureLevel::KAFKA) and above: every key of Kafka 3 and
+//! 4, with the widest range that any of those versions accepts.
 //!
 //! Kafka's tools and frameworks set configs that mean nothing to Tidelog, and fail if one is
-//! rejected. So the metadata stores all of them, and [`ConfigSpec::has_effect`] tells them apart.
+//! rejected. So the metadata stores all of them, and [`ConfigSpec::has_effect`] says which ones
+//! Tidelog acts on.
 //!
 //! This table decides which commands the state machine accepts. Adding a key or widening a range
 //! therefore needs a new feature level.

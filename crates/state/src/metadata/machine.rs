@@ -202,8 +202,9 @@ impl Machine {
         live.flat_map(groups)
     }
 
-    /// Whether the node should host a replica of the partition: it is a voter, its broker is
-    /// assigned the partition, or it is being moved off but the Raft group may still need it.
+    /// Whether the node should host a replica of the partition. That is so if the node is a voter,
+    /// if the partition is assigned to its broker, or if the partition is moving off the node but
+    /// its Raft group may still need it.
     #[must_use]
     pub fn belongs_on(&self, node: NodeId, partition: &Partition) -> bool {
         if partition.has_released(node) {
@@ -376,8 +377,9 @@ impl Machine {
         Outcome::Reported { accepted }
     }
 
-    /// Stops waiting for the (node, deleted topic) pairs that `gone` selects, and drops each topic
-    /// that has no nodes left. Returns the number of topics affected.
+    /// Stops waiting for a node to delete its replicas of a deleted topic, wherever `gone(node,
+    /// topic)` is true. Drops a topic once no node is left to wait for. Returns the number of
+    /// topics affected.
     pub(super) fn forget_deleted(
         &mut self,
         gone: impl Fn(NodeId, TopicId) -> bool,

@@ -8,13 +8,14 @@
 //!    replica.
 //! 2. *Released.* A report has shown that the voters match the target. The node deletes its
 //!    replica.
-//! 3. Gone. The node has reported the deletion, and the partition can be assigned to it again.
+//! 3. *Gone.* The node has reported the deletion, and the partition can be assigned to it again.
 //!
 //! A node that is deleting its replica must never become a voter again, even if it or a leader has
-//! stale metadata. Two rules ensure this. First, a report releases nodes only for the target
-//! revision that its leader read *before* confirming its leadership with a quorum. Second, a leader
-//! acts only on a target that it has read since it was elected. So any leader that could add the
-//! node back has either seen the release or been deposed.
+//! stale metadata. Two rules ensure this. First, a leader reads the target's revision (its version
+//! number) *before* it confirms its leadership with a quorum, and its report releases nodes only if
+//! that revision is still current. Second, a leader acts only on a target that it has read since it
+//! was elected. So any leader that could add the node back has either seen the release or been
+//! deposed.
 
 use std::collections::BTreeSet;
 

@@ -15,9 +15,9 @@ struct Slot {
 ///
 /// The brokers form a ring. Leaders are assigned round-robin from position `rotation`, so leader
 /// counts differ by at most one. Each follower comes from the rack with the fewest replicas of the
-/// partition, and ties go to the next broker in the ring. The followers shift by one position on
-/// each lap, so that a broker shares partitions with all other brokers. A broker without a rack
-/// counts as its own rack.
+/// partition, and ties go to the next broker in the ring. Each time the leaders have gone around
+/// the ring, the followers shift by one position, so that a broker shares partitions with all other
+/// brokers. A broker without a rack counts as its own rack.
 ///
 /// # Panics
 /// If there are no brokers, or fewer brokers than `replication_factor`.

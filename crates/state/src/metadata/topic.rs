@@ -136,8 +136,8 @@ impl Partition {
         self.leaving.iter().any(|leaving| leaving.node == node && !leaving.released)
     }
 
-    /// The brokers that the partition is assigned to, that are its voters, or that it is moving off
-    /// but may still need.
+    /// The brokers involved in the partition: those it is assigned to, those of its voters, and
+    /// those it is moving off but may still need for a quorum.
     #[must_use]
     pub fn brokers(&self) -> BTreeSet<BrokerId> {
         let voters = self.voters.iter().map(|node| node.broker);

@@ -38,9 +38,9 @@
 //!
 //! The Raft layer can reject one proposal and accept the next, for example when the leader's lease
 //! briefly expires. That would leave a gap in a producer's sequence. To prevent it, the sequencer
-//! numbers the entries of each term 0, 1, 2 and so on. An entry with an unexpected *ordinal* is
-//! *void*: it stays in the Raft log, but takes no offsets and has no effect. The sequencer then
-//! restarts from the applied state, and the batches are offered again in order.
+//! gives each entry an *ordinal*, which counts 0, 1, 2 and so on within a term. An entry with an
+//! unexpected ordinal is *void*: it stays in the Raft log, but takes no offsets and has no effect.
+//! The sequencer then restarts from the applied state, and the batches are offered again in order.
 //!
 //! # Retention and compaction
 //!

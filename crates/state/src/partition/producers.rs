@@ -17,8 +17,9 @@ pub const PRODUCERS_MAX: u32 = 10_000;
 /// the partition's producer table is nearly empty.
 pub const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1_000;
 
-/// Producers expire only while the table is more than one part in this many full. Some Kafka clients
-/// fail for good when a partition has forgotten them, so an idle producer is kept if that is cheap.
+/// Idle producers expire only while the producer table holds more than its capacity divided by this
+/// number. Some Kafka clients fail permanently when a partition has forgotten them, so the
+/// partition keeps idle producers while they cost little memory.
 ///
 /// Older builds expire every idle producer. That cannot make replicas diverge, because applying an
 /// entry never depends on the table. Only the leader's sequencer reads it.

@@ -81,8 +81,8 @@ impl Sequencer {
     /// Starts the sequencer for the leader of `term`. `machine` must have applied the leader's
     /// no-op entry, so that it includes every batch committed in earlier terms.
     ///
-    /// To replace a sequencer that ended within the same term, first wait until an entry that was
-    /// proposed after all of its entries has been applied. None of them can then be in flight.
+    /// To replace a sequencer that ended in the same term, first propose another entry and wait
+    /// until it is applied. None of the old sequencer's entries can then still be in flight.
     ///
     /// # Errors
     /// If the last applied entry is from another term.
@@ -135,7 +135,7 @@ impl Sequencer {
     /// Decides whether to append a validated batch.
     ///
     /// `now` determines which producers are idle enough to evict. It must not run ahead of real
-    /// time if the clock jumps, or a producer that can still retry could be evicted.
+    /// time, even if the clock jumps, or a producer that can still retry could be evicted.
     pub fn offer(&mut self, batch: &batch::Info, now: Timestamp) -> Decision {
         if self.state != State::Running {
             return Decision::Hold;
@@ -240,8 +240,9 @@ impl Sequencer {
         self.append_time
     }
 
-    /// Checks that the clock reading `now` is plausible enough to delete records by. The first call
-    /// compares it with `earlier`, a time that a correct clock has reached or will soon reach.
+    /// Checks that the clock has not jumped forward, so that retention can delete records based on
+    /// `now`. The first call compares `now` with `earlier`, a time that a correct clock has reached
+    /// or will soon reach.
     ///
     /// # Errors
     /// If the clock is more than [`CLOCK_STEP_MS_MAX`](super::CLOCK_STEP_MS_MAX) ahead of the

@@ -38,8 +38,8 @@ pub(super) struct TimeGuard {
 
 impl TimeGuard {
     /// Checks that retention can trust `now`. The first call compares it with `earlier`, a time
-    /// that a correct clock has reached or will soon reach. The last append time would not do,
-    /// because the clock may have jumped before it was stamped.
+    /// that a correct clock has reached or will soon reach. The last append time is not a safe
+    /// value for `earlier`, because the clock may already have jumped when that entry was appended.
     pub(super) fn admit(&mut self, now: Timestamp, earlier: Timestamp) -> Result<(), ClockJump> {
         const NONE: Timestamp = Timestamp(0);
         if self.reference == NONE {

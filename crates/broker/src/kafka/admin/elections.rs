@@ -77,7 +77,7 @@ async fn elect(
             (code::PREFERRED_LEADER_NOT_AVAILABLE, "the preferred replica is down or catching up")
         }
         (PREFERRED, None, _) => {
-            (code::PREFERRED_LEADER_NOT_AVAILABLE, "the partition has no leader to hand over")
+            (code::PREFERRED_LEADER_NOT_AVAILABLE, "the partition currently has no leader")
         }
         (UNCLEAN, Some(_), _) => (code::ELECTION_NOT_NEEDED, "the partition has a leader"),
         (UNCLEAN, None, _) => (

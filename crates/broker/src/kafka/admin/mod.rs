@@ -3,8 +3,8 @@
 //! Kafka clients send most of these requests to the controller. Every Tidelog broker names itself
 //! as the controller and accepts them: see [`tidelog_core::admin`].
 //!
-//! A request has any number of items, and each gets its own result. An item that is repeated gets
-//! only one, so that repetition cannot inflate a response.
+//! A request can list many items, such as topics, and each gets its own result. A repeated item
+//! gets only one result, so that repetition cannot inflate a response.
 
 mod configs;
 mod elections;

@@ -1,7 +1,8 @@
 //! `AlterPartitionReassignments` and `ListPartitionReassignments` (KIP-455).
 //!
-//! Tidelog stores a partition's target and its current voters, and a reassignment is in progress
-//! while they differ. Cancelling one makes the voters the target again.
+//! Tidelog stores each partition's assigned replicas (its target) and its current Raft voters. A
+//! reassignment is in progress while they differ. Cancelling it sets the target to the current
+//! voters.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Offset commits of Kafka clients. Unlike a native commit, the last one wins even if it is lower,
-//! because that is how Kafka's clients and tools rewind a group.
+//! Offset commits of Kafka clients. Unlike in Tidelog's own API, a commit can lower the committed
+//! offset, because that is how Kafka's clients and tools rewind a group.
 
 use tidelog_types::{ErrorCode, InstanceId, MemberId, Timestamp};
 

@@ -40,7 +40,7 @@ pub struct KafkaConsumer {
     /// The client's address, for display.
     pub client_host: String,
     /// Whether this static member has stopped. It keeps its partitions until its session ends, so
-    /// that its successor can take them over.
+    /// that it gets them back if it restarts with the same instance id.
     pub is_suspended: bool,
 }
 

@@ -1,14 +1,16 @@
-//! What Kafka clients add to a consumer group.
+//! The consumer group state that only Kafka clients need. "Native" members and commands are those
+//! of Tidelog's own API.
 //!
 //! A group has one set of offsets and, while it has members, one rebalance protocol:
 //!
-//! - **Classic.** The members compute the assignment, and the coordinator only collects and
-//!   distributes their bytes. [`ClassicGroup`] holds these members, apart from the native ones.
+//! - **Classic.** The members compute the assignment. The coordinator only relays their
+//!   subscriptions and assignments as opaque bytes. [`ClassicGroup`] holds these members,
+//!   separately from the native ones.
 //! - **Server-assigned.** A Kafka consumer that uses KIP-848 is an ordinary
 //!   [`Member`](super::Member), so it can share a group with native members. [`KafkaConsumer`]
 //!   holds the few settings that only it has.
 //!
-//! Only an empty group changes its protocol. Kafka can also convert a running group.
+//! Unlike in Kafka, a group can change its protocol only while it is empty.
 //!
 //! Every [`KafkaCommand`] needs the feature level `kafka`. A group that no Kafka member has joined
 //! has none of this state, so the native commands have the same effect on it as in earlier
@@ -71,8 +73,8 @@ impl Group {
         !self.members.is_empty() || matches!(self.protocol, Protocol::Consumer(_))
     }
 
-    /// Whether the group has neither members nor offsets. Only a group that had Kafka members is
-    /// kept in this state, until [`KafkaCommand::Forget`].
+    /// Whether the group has neither members nor offsets. Such a group is dropped immediately,
+    /// unless it had Kafka members: then it stays until [`KafkaCommand::Forget`] drops it.
     #[must_use]
     pub fn is_vacant(&self) -> bool {
         self.member_count() == 0 && self.offsets.is_empty()

@@ -65,7 +65,7 @@ impl ClassicSettings {
             return Err(Rejection::new(ErrorCode::InvalidSessionTimeout, message));
         }
         if protocol_type.is_empty() || self.protocols.is_empty() {
-            return Err(inconsistent("the member names no protocol"));
+            return Err(inconsistent("the request has no protocol type or lists no protocols"));
         }
         let sizes = [
             ("bytes of protocol type", protocol_type.len(), CLIENT_ID_BYTES_MAX),
@@ -93,7 +93,8 @@ impl ClassicGroup {
         settings: &ClassicSettings,
     ) -> Result<bool, Rejection> {
         let instance = settings.instance.as_ref();
-        // The entry that this join overwrites: the member's own, or that of its static predecessor.
+        // Find the member that this join replaces: the same member if it is rejoining, or else the
+        // static member that has the same instance id.
         let previous = if is_new && !self.members.contains_key(id) {
             instance.and_then(|instance| self.static_member(instance)).cloned()
         } else {
@@ -135,7 +136,8 @@ impl ClassicGroup {
             }
     }
 
-    /// Checks that a member with these settings fits in with all members except `previous`.
+    /// Checks that a member with these settings is compatible with the other members and within the
+    /// group's limits. Ignores `previous`, the member that it replaces.
     fn check_admission(
         &self,
         previous: Option<&MemberId>,

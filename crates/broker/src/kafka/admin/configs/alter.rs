@@ -191,7 +191,7 @@ fn new_value(config: &ScopedConfig, edit: &Edit<'_>) -> Result<Option<String>, E
 
 fn read_only(name: &str) -> Error {
     invalid(match topic_name(name) {
-        Some(_) => format!("{name} cannot differ between brokers: set it on the default broker"),
+        Some(_) => format!("{name} cannot differ between brokers: set it as a cluster default"),
         None => format!(
             "broker config {name:.100} cannot be changed while the broker runs: only the defaults \
              of topic configs can"

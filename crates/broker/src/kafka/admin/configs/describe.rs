@@ -60,7 +60,8 @@ fn describe(view: &AdminView, requested: &DescribeConfigsResource) -> Result<Vec
         Resource::Broker(id) => {
             let broker = view.broker()?;
             if broker.id != id {
-                let message = format!("broker {} cannot describe broker {id}", broker.id);
+                let message =
+                    format!("broker {} cannot describe the configs of broker {id}", broker.id);
                 return Err(Failure::invalid_request(message));
             }
             let settings = settings(&broker).into_iter().map(setting_entry);
