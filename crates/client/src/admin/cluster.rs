@@ -41,8 +41,8 @@ pub struct BrokerDescription {
     pub alive: bool,
     /// Whether the broker is draining: its replicas are moving away and it receives no new ones.
     pub draining: bool,
-    /// The number of partitions, including internal ones, that are assigned a replica on this
-    /// broker, or are still moving their replica away from it.
+    /// The number of partitions with a replica on this broker. This includes internal partitions,
+    /// and replicas that are still moving to another broker.
     pub replicas: u32,
     /// The software that the broker ran when it last registered. Older versions don't report it.
     pub software: Option<BrokerSoftware>,

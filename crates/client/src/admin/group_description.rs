@@ -117,8 +117,8 @@ pub struct GroupLag {
     /// How many retained records the group has not committed. In a compacted topic this is an upper
     /// bound, because it includes offsets whose records were compacted away.
     pub records: u64,
-    /// How many records were deleted, by retention or on an operator's request, before the group
-    /// committed their offsets.
+    /// The number of records that retention or an operator deleted before the group committed their
+    /// offsets.
     pub deleted_records: u64,
     /// The age of the first record at or after the committed offset, by its append time. Zero if
     /// the group has caught up, and `None` if retention has deleted that record.

@@ -76,9 +76,9 @@ impl Admin {
         let mut items = Vec::new();
         for partition in &partitions {
             let next = partition.committed.as_ref().map_or(Offset::ZERO, |it| it.offset);
-            // Order matters: first look up when the group's next record was appended, then the high
-            // watermark. In the opposite order, a record appended between the two lookups would
-            // make the group appear to lag in time although it lags by zero records.
+            // Look up the append time of the group's next record before the high watermark. In the
+            // opposite order, a record appended between the two lookups would give the group a time
+            // lag although it lags by zero records.
             let asked = [OffsetAt::Offset(next), OffsetAt::Earliest, OffsetAt::Latest];
             items.extend(asked.map(|at| (partition.partition.clone(), at)));
         }

@@ -60,13 +60,14 @@ pub struct Health {
     pub under_replicated_count: u32,
 }
 
-/// A pair of brokers where `from` cannot connect to `to`, although `to` can connect to `from`.
+/// A pair of brokers that can connect in only one direction: `to` can connect to `from`, but not
+/// the reverse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OneWayLink {
     /// The broker that cannot open a connection.
     pub from: BrokerId,
-    /// The broker that it cannot connect to.
+    /// The broker that `from` cannot connect to.
     pub to: BrokerId,
 }
 

@@ -38,8 +38,8 @@ pub struct RaftDescription {
     pub high_watermark: Offset,
     /// The members of the Raft group.
     pub replicas: Vec<ReplicaDescription>,
-    /// Why this broker's replica is out of service until it is repaired (quarantined), or `None` if
-    /// it is in service.
+    /// The reason why this broker took its replica out of service for repair, or `None` if the
+    /// replica is in service.
     pub quarantined: Option<String>,
 }
 

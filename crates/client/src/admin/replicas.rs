@@ -1,4 +1,4 @@
-//! Inspects the replicas on one broker, and scrubs them (verifies all of their checksums).
+//! Inspects the replicas on one broker, and verifies their checksums.
 
 use std::time::Duration;
 

@@ -126,9 +126,9 @@ fn client(channel: Channel) -> TopicAdminServiceClient<Channel> {
 
 /// Counts the `UNIMPLEMENTED` responses to one request.
 ///
-/// During a rolling upgrade only some brokers have this service, so the client tries the next
-/// broker. Once it has had as many of these responses as it knows brokers, the request fails with
-/// `UNSUPPORTED` instead of being retried until it times out.
+/// During a rolling upgrade, only some brokers have this service, so the client tries the next
+/// broker. When the count reaches the number of known brokers, the request fails with `UNSUPPORTED`
+/// instead of being retried until it times out.
 struct OldBrokers {
     seen: Arc<AtomicUsize>,
     brokers: usize,
@@ -151,7 +151,7 @@ impl OldBrokers {
             if seen.fetch_add(1, Ordering::Relaxed) + 1 < brokers {
                 return Status::unavailable("the broker's version does not support this request");
             }
-            let message = "the brokers' version does not support this request: upgrade them first";
+            let message = "the brokers are too old to support this request: upgrade them first";
             v1::Error::new(ErrorCode::Unsupported, message).into()
         }
     }

@@ -156,8 +156,8 @@ fn leader(hint: v1::LeaderHint, brokers: &BTreeMap<u32, String>) -> Option<Leade
 
 fn take_newer(slot: &mut Option<Leader>, leader: Leader) -> bool {
     let newer = slot.as_ref().is_none_or(|known| {
-        // A higher leader epoch is newer. So is the same leader and epoch at a different address,
-        // which means that the broker has restarted at that address.
+        // A leader with a higher epoch is newer. The same leader and epoch at a different address
+        // also counts as newer, because the broker has restarted at that address.
         known.epoch < leader.epoch
             || (known.epoch == leader.epoch
                 && known.broker == leader.broker

@@ -42,8 +42,8 @@ pub(crate) const ANY_BROKER: &str = "any";
 /// How long to wait for a broker before sending the same request to the next one as well.
 const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
-/// After a response from a broker that is not ready, whose metadata may be stale, the client waits
-/// this long for a response from a ready broker.
+/// If the first response comes from a broker that is not ready, its metadata may be stale. The
+/// client then waits this long for a response from a ready broker.
 const READY_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of a [`crate::ClientBuilder`].
@@ -238,9 +238,9 @@ impl Cluster {
         Err(error)
     }
 
-    /// Sends a hedged request: tries another broker whenever an attempt fails or is slow, and
-    /// returns the first response or non-retriable error. A response from a broker that is not
-    /// ready may be stale, so it is used only if no ready broker responds.
+    /// Sends a request to one broker, and to another whenever an attempt fails or is slow. Returns
+    /// the first response or non-retriable error. A response from a broker that is not ready may be
+    /// stale, so it is used only if no ready broker responds.
     pub(crate) async fn request_any<T, F>(
         &self,
         within: Duration,
@@ -345,7 +345,7 @@ impl Backoff {
         Self { next: Self::MIN, max: Duration::from_millis(100) }
     }
 
-    /// Returns the backoff for retries that are not waiting for a partition's leader to be found.
+    /// Returns the backoff for all retries other than the search for a partition's leader.
     pub(crate) const fn long() -> Self {
         Self { next: Self::MIN, max: Duration::from_millis(200) }
     }

@@ -25,12 +25,12 @@ const PARALLEL_REQUESTS: usize = 3;
 const GRACE: Duration = Duration::from_millis(20);
 /// How long a metadata refresh waits for each broker to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The delays before each repeated lookup of a topic or partition that brokers reported as unknown.
-/// It may have just been created, and their metadata may not include it yet.
+/// The delays between lookups of a topic or partition that brokers report as unknown. The brokers'
+/// metadata may not include it yet if it was just created.
 const UNKNOWN_RETRIES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(200)];
 
-/// After a metadata refresh, the client waits this many times as long as the refresh took before it
-/// starts another. This limits the load when many clients refresh large topics on a busy cluster.
+/// The pause between metadata refreshes, as a multiple of the last refresh's duration. It limits
+/// the load when many clients refresh large topics on a busy cluster.
 const COOLDOWN_FACTOR: u32 = 4;
 const COOLDOWN_MAX: Duration = Duration::from_millis(500);
 

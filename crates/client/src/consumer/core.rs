@@ -43,9 +43,9 @@ struct State {
     /// the latest heartbeat response.
     target: Option<Arc<TargetAssignment>>,
     owned: BTreeMap<TopicPartition, Arc<Cursor>>,
-    /// For each partition that this member has released: the epoch in which it had been assigned,
-    /// and the last position that the member committed. If the coordinator hands the partition
-    /// back, its response can carry an older committed offset than this one.
+    /// The assignment epoch and last committed position of each partition that this member has
+    /// released. The member keeps them because the coordinator may hand the partition back with an
+    /// outdated committed offset.
     released: BTreeMap<TopicPartition, (u32, FetchPosition)>,
     events: mpsc::UnboundedSender<Event>,
     /// Whether the application has called `partition_streams`.
@@ -139,8 +139,8 @@ impl Core {
         self.state.locked().owned.get(partition).cloned()
     }
 
-    /// Returns whether this member still owns `partition` under the assignment that the coordinator
-    /// made in `epoch`, and so may commit offsets for it.
+    /// Returns whether this member still owns `partition` under the assignment made in `epoch`.
+    /// Only then may it commit the partition's offset.
     pub(super) fn is_assigned(&self, partition: &TopicPartition, epoch: u32) -> bool {
         let cursor = self.cursor(partition);
         cursor.is_some_and(|cursor| cursor.granted_epoch == epoch && cursor.is_owned())
@@ -222,8 +222,8 @@ impl Core {
         new
     }
 
-    /// If the application reads through one stream per partition, gives it a `PartitionStream` for
-    /// each partition in `cursors` that has none yet.
+    /// Gives the application a `PartitionStream` for each partition in `cursors` that has none yet.
+    /// Does nothing unless the application has called `partition_streams`.
     pub(super) fn emit_streams(&self, cursors: &[Arc<Cursor>]) {
         let state = self.state.locked();
         let is_new = |cursor: &&Arc<Cursor>| !cursor.has_stream.load(Ordering::Relaxed);
@@ -232,8 +232,8 @@ impl Core {
         }
     }
 
-    /// Replaces a partition's cursor (its buffered records and position) with an empty one, for a
-    /// seek. Fails if `old` is no longer the active cursor.
+    /// Discards a partition's buffered records and position for a seek, by replacing its cursor
+    /// with an empty one. Fails if `old` is no longer the active cursor.
     pub(super) fn restart(&self, old: &Arc<Cursor>) -> Result<Arc<Cursor>, Error> {
         let mut state = self.state.locked();
         let owned = state.owned.get_mut(&old.partition).filter(|owned| Arc::ptr_eq(owned, old));

@@ -38,8 +38,9 @@ enum Phase {
 /// The consumer's state for one owned partition. It is replaced by a new cursor after a seek, or
 /// when the coordinator assigns the partition again.
 ///
-/// One lock guards both delivery and marks, so a stopped cursor never delivers another record. Each
-/// record refers to its own cursor, so a record from before a seek cannot be marked in the new one.
+/// One lock covers both delivering records and marking them as processed, so a stopped cursor never
+/// delivers another record. Each record refers to its own cursor, so a record from before a seek
+/// cannot be marked in the new one.
 pub(super) struct Cursor {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: String,
@@ -77,8 +78,8 @@ struct State {
     /// be restarted.
     retry: bool,
     fetcher: Option<AbortHandle>,
-    /// The time from which the processing deadline is measured: when the application last marked a
-    /// record as processed, or received one while it had no other unprocessed record.
+    /// The time from which the processing deadline is measured. It resets when the application
+    /// marks a record as processed, or receives a record while it has no unprocessed ones.
     progress: Instant,
 }
 
@@ -197,7 +198,7 @@ impl Cursor {
         self.notify(&mut state);
     }
 
-    /// Sets whom the cursor wakes when it has records: the consumer, or the partition's own stream.
+    /// Sets what this cursor wakes when it has records: the consumer or the partition's stream.
     pub(super) fn set_notifier(self: &Arc<Self>, notifier: Notifier) {
         let mut state = self.state.locked();
         (state.notifier, state.listed) = (notifier, false);

@@ -47,7 +47,10 @@ pub enum ConsumeError {
     },
     /// The consumer left the group because the application marked no record as processed within the
     /// processing deadline. It rejoins when the application polls again.
-    #[error("left the group because no record was marked as processed for {} ms", .after.as_millis())]
+    #[error(
+        "the consumer left its group because no record was marked as processed for {} ms",
+        .after.as_millis()
+    )]
     ProcessingDeadline {
         /// The processing deadline.
         after: Duration,
@@ -144,7 +147,7 @@ pub enum CommitError {
     },
     /// The consumer could not leave the group. The coordinator removes it after the session
     /// timeout.
-    #[error("cannot leave the group")]
+    #[error("cannot leave the consumer group")]
     Leave(#[source] Box<Error>),
 }
 

@@ -1,5 +1,5 @@
-//! Builds heartbeat requests, and decodes from their responses which partitions the coordinator
-//! wants this member to own (the target assignment).
+//! Builds heartbeat requests and decodes their responses. A response carries the target assignment:
+//! the partitions that the coordinator wants this member to own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const WAIT_MAX: Duration = Duration::from_secs(3);
 /// response.
 const GRACE_MAX: Duration = Duration::from_millis(1_500);
 /// The delay before the next heartbeat if the last one failed, or was a long poll that returned
-/// almost at once with an unchanged assignment. It prevents a tight loop.
+/// early with no change. It prevents a tight loop.
 const HEARTBEAT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The member's target assignment.
@@ -68,13 +68,12 @@ pub(super) struct Heartbeater {
     session_timeout: Duration,
     /// The version number of the assignment in the latest heartbeat response.
     revision: u64,
-    /// Set once the member has released the partitions that an assignment revoked. It holds that
-    /// assignment's version number, which the next heartbeat must acknowledge.
+    /// The assignment version that the next heartbeat must acknowledge. Set once the member has
+    /// released the partitions that this version revoked.
     acknowledge: Option<u64>,
-    /// Set while the heartbeat in flight confirms that revoked partitions were released. It holds
-    /// the version of the assignment that revoked them. That heartbeat must not be abandoned for a
-    /// new one: if it then arrived late, the coordinator could treat partitions that it assigned in
-    /// the meantime as released too.
+    /// The assignment version that the heartbeat in flight acknowledges, if any. The member must
+    /// not abandon that heartbeat for a new one. If it arrived late, the coordinator could conclude
+    /// that the member has also released partitions that were assigned in the meantime.
     acknowledging: Option<u64>,
     /// When the in-flight heartbeat was created, if it is a long poll.
     waiting_since: Option<Instant>,

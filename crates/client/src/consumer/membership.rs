@@ -27,8 +27,8 @@ pub(super) use super::heartbeat::TargetAssignment;
 /// The timeout for leaving the group, and for the final commit after a missed processing deadline.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A shorter timeout for leaving the group, used if the request to join got no response, so the
-/// coordinator may not know the member at all.
+/// A shorter timeout for leaving the group. It applies if the join request got no response, when
+/// the coordinator may not know the member at all.
 const UNCONFIRMED_LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The channel on which the caller of `Consumer::close` receives its result.
@@ -48,8 +48,8 @@ enum End {
     Refused(Error),
 }
 
-/// Runs the membership until the consumer is closed or rejected. Also refreshes the broker list
-/// periodically, because an idle consumer would otherwise never discover new brokers.
+/// Keeps the consumer in its group until it is closed or the coordinator rejects it. Also refreshes
+/// the broker list periodically, or else an idle consumer would never discover new brokers.
 pub(super) async fn run(core: Arc<Core>, closing: oneshot::Receiver<Closed>) {
     let refresh_periodically = async {
         loop {

@@ -317,8 +317,8 @@ impl Consumer {
     pub async fn close(self) -> Result<(), CommitError> {
         let (reply, closed) = oneshot::channel();
         if self.close.send(reply).is_err() {
-            // The background task that manages the group membership has already ended after a fatal
-            // error, so the consumer has no partitions left to release.
+            // A fatal error has already ended the consumer's group membership, so it has no
+            // partitions left to release.
             return Ok(());
         }
         closed.await.unwrap_or(Ok(()))

@@ -10,13 +10,13 @@ use super::CommitError;
 use super::core::Core;
 use super::cursor::Cursor;
 
-/// The outcome of one step that moves the member's owned partitions towards the assignment that the
-/// coordinator wants (the target assignment).
+/// The outcome of one step towards owning the partitions that the coordinator has assigned to this
+/// member.
 pub(super) enum Step {
     /// The owned partitions match the target assignment with this version number, or a later one.
     Settled(u64),
-    /// The member released partitions that the assignment with this version number revoked. The
-    /// next heartbeat must tell the coordinator.
+    /// The member released the partitions revoked by this assignment version. The next heartbeat
+    /// must tell the coordinator.
     Released(u64),
     /// All partitions were released because the consumer is closing.
     Closed(Result<(), CommitError>),
@@ -32,7 +32,11 @@ pub(super) async fn reconcile(core: Arc<Core>) -> Step {
     if !changes.revoked.is_empty() {
         info!(%group, partitions = changes.revoked.len(), "partitions revoked");
         if let Err(error) = release(&core, &changes.revoked).await {
-            warn!(%group, err = %error, "cannot commit revoked partitions, records will be redelivered");
+            warn!(
+                %group,
+                err = %error,
+                "cannot commit the offsets of revoked partitions, records will be redelivered"
+            );
         }
     }
     if changes.freed || !changes.revoked.is_empty() {

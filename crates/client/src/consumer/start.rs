@@ -233,8 +233,8 @@ fn start_error(cursor: &Cursor, error: Error) -> ConsumeError {
     ConsumeError::Start { partition: cursor.partition.clone(), source: Box::new(error) }
 }
 
-/// Backs off between attempts to find a partition's start offset. Reports an error to the
-/// application each time the attempts have failed for another `unavailable_timeout`.
+/// Backs off between attempts to find a partition's start offset. While the attempts keep failing,
+/// reports an error to the application once per `unavailable_timeout`.
 struct StartRetry {
     since: Instant,
     backoff: Backoff,

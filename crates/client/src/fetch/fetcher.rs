@@ -126,8 +126,8 @@ impl<O: Sink> Fetcher<O> {
         self
     }
 
-    /// Fetches until it reaches the stop offset or fails. Returns whether it had started reading,
-    /// after which a restarted fetcher must not skip deleted records.
+    /// Fetches until it reaches the stop offset or fails. Returns whether reading had started. If
+    /// so, a restarted fetcher must not skip deleted records.
     pub(crate) async fn run(mut self) -> bool {
         if let Err(error) = self.read_all().await {
             self.deliver(0, Offset::ZERO, Err(error));
@@ -266,8 +266,8 @@ impl<O: Sink> Fetcher<O> {
         }
     }
 
-    /// Waits for the next response. Meanwhile, whenever the application consumes records, grants
-    /// the leader credit to send more bytes.
+    /// Waits for the next response. Whenever the application consumes records in the meantime,
+    /// allows the leader to send more bytes.
     async fn next_response(
         &mut self,
         address: &str,
@@ -300,8 +300,7 @@ impl<O: Sink> Fetcher<O> {
         }
     }
 
-    /// Allows the broker to send more bytes (flow-control credit), if the application has freed
-    /// enough buffer space.
+    /// Allows the broker to send more bytes if the application has freed enough buffer space.
     fn grant(&mut self, requests: &mpsc::UnboundedSender<FetchRequest>) {
         self.window.read(self.consumed.take());
         let Some(bytes) = self.window.grant() else { return };

@@ -23,8 +23,8 @@ pub(super) struct PendingBatch {
 /// the batch. It also holds the batch's space in the producer's buffer.
 pub(super) struct Promise {
     completion: Arc<Completion>,
-    /// If this batch is part of a larger one that was split, the index of its first record in the
-    /// larger batch. Otherwise 0.
+    /// The index of this batch's first record in the larger batch that it was split from, or 0 if
+    /// it was not split.
     first: u32,
     is_completed: bool,
     /// Whether the batch may have been written to the log. If the promise is dropped without a

@@ -60,7 +60,7 @@ pub enum ProduceFailure {
     /// The partition lost this producer's state while the batch was in flight, so a retry could
     /// write a duplicate.
     #[error(
-        "the partition no longer has this producer's sequence number, so a retry could \
+        "the leader no longer knows this producer's sequence number, so a retry could \
          write a duplicate"
     )]
     SequenceLost(#[source] Error),

@@ -7,9 +7,10 @@
 //! ```
 //!
 //! `enqueue` copies a record into the partition's accumulator under a short lock. All other work
-//! happens per batch. Each partition has a sender task, which encodes the batches, keeps them in
-//! its window until they are acknowledged, and retries them. There is one link (a produce stream)
-//! per broker, and one completion per batch, which the deliveries of its records share.
+//! happens per batch. Each partition has a sender task, which encodes, sends and retries the
+//! batches. The task's window holds the batches that are not yet acknowledged. A link is the
+//! produce stream to one broker. A completion holds the result of one batch, and resolves the
+//! [`Delivery`] future of each record in that batch.
 
 mod accumulator;
 mod completion;
@@ -236,9 +237,8 @@ struct Core {
     topics: RwLock<BTreeMap<TopicName, Arc<Topic>>>,
     /// Deleted topics that still have unfinished batches, which `flush` must wait for.
     gone: Mutex<Vec<Arc<Topic>>>,
-    /// The topics for which this producer has already used its initial producer id (`identity`). If
-    /// one of them is dropped and loaded again, its sequence numbers restart at 0, so it needs a
-    /// new producer id.
+    /// The topics that this producer has already loaded with its initial producer id, `identity`.
+    /// Loading one of them again restarts its sequence numbers at 0, which needs a new producer id.
     known: Mutex<BTreeSet<TopicName>>,
     tasks: Mutex<JoinSet<()>>,
     request_next: AtomicU64,
@@ -428,8 +428,8 @@ impl Core {
         }
     }
 
-    /// Drops a topic that appears deleted and has no unfinished batches, so that short-lived topics
-    /// don't leak memory. If it still exists, the next record looks it up again.
+    /// Forgets a topic that appears deleted and has no unfinished batches, so that short-lived
+    /// topics don't leak memory. If the topic still exists, the next record loads it again.
     fn forget_idle(&self, name: &TopicName, why: Error) {
         let mut topics = self.topics.write_locked();
         // A second reference to the topic means that another task is appending a record, so the

@@ -75,7 +75,7 @@ pub(super) enum ResponseEffect {
 ///
 /// Invariants:
 /// - `batches` has contiguous sequence numbers, ending at `sequence_next`.
-/// - Exactly the first `sent` batches were sent in the current session, in order.
+/// - Exactly the first `sent` batches were sent on the current produce stream, in order.
 /// - Nothing is sent while `failure` is set.
 pub(super) struct Window {
     batches: VecDeque<EncodedBatch>,

@@ -76,8 +76,7 @@ impl Retry {
 #[derive(Debug)]
 pub(super) struct CallPolicy {
     pub(super) retry: Retry,
-    /// The backoff between test calls (probes) to the handler while it reports that a service it
-    /// depends on is down.
+    /// The backoff between handler calls that check whether an unavailable dependency is back.
     pub(super) probe: Retry,
     pub(super) breaker: Breaker,
     /// Limits the number of concurrent handler calls.

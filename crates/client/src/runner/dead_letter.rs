@@ -146,8 +146,8 @@ impl DeadLetters {
         Ok(Some(target))
     }
 
-    /// Creates the dead-letter topic `topic`. `of` describes the source topic: the new topic's size
-    /// limit fits its largest records plus the added headers.
+    /// Creates the dead-letter topic `topic` for the source topic `of`. The new topic's size limit
+    /// fits the source's largest records plus the dead-letter headers.
     async fn create(
         &self,
         admin: &Admin,
@@ -232,8 +232,8 @@ impl DeadLetterWriter {
         }
     }
 
-    /// Writes a dead letter, and retries retriable errors indefinitely. The record must not be
-    /// committed until this succeeds.
+    /// Writes `record` to its dead-letter topic, and retries retriable errors indefinitely. The
+    /// record's offset must not be committed until this succeeds.
     pub(super) async fn write(
         &self,
         record: &ReadRecord,
@@ -267,9 +267,9 @@ impl DeadLetterWriter {
                     warn!(topic = %target, "dead-letter topic was deleted");
                     self.ensure_target(topic).await?;
                 }
-                // Write the dead letter without its value instead of failing, because the
-                // partition's next owner would fail in the same way. The headers still locate the
-                // original record.
+                // Write the record without its value instead of failing, because the partition's
+                // next owner would fail in the same way. The headers still locate the original
+                // record.
                 Err(error) if is_too_large(&error) && letter.value.is_some() => {
                     warn!(topic = %target, err = %error, "record is too large for the dead-letter topic, writing it without its value");
                     letter.value = None;

@@ -5,7 +5,8 @@ use tidelog_types::{Kind, Offset, PartitionId, TopicName};
 
 use crate::{CommitError, ConsumeError, Error, ProduceError};
 
-/// The error that stopped a runner. It tries to commit the handled records before it stops.
+/// The error that stopped a runner. Before it stops, the runner tries to commit the offsets of the
+/// handled records.
 #[derive(Clone, Debug, ThisError)]
 #[non_exhaustive]
 pub enum RunError {
@@ -70,7 +71,8 @@ impl RunError {
         true
     }
 
-    /// Returns whether the dead letter or the offset may have been written despite the error.
+    /// Returns whether the write to the dead-letter topic or the offset commit may have succeeded
+    /// despite the error.
     #[must_use]
     pub fn maybe_written(&self) -> bool {
         match self {

@@ -58,8 +58,8 @@ impl ReadRecord {
         std::str::from_utf8(header.value.as_ref()?).ok()?.parse().ok()
     }
 
-    /// The record's W3C `tracestate`, with repeated headers joined by commas. `None` if it has
-    /// none, or no valid `traceparent` that the state could belong to.
+    /// Returns the record's W3C `tracestate`, with repeated headers joined by commas. Returns
+    /// `None` if the record has no `tracestate` or no valid `traceparent`.
     #[must_use]
     pub fn trace_state(&self) -> Option<String> {
         self.trace()?;

@@ -40,9 +40,9 @@ impl Sender {
         }
     }
 
-    /// Fails a batch whose retry could be written twice, because so much time has passed that the
-    /// partition's leader may have forgotten this producer. This can happen after the machine was
-    /// suspended, or with a long delivery timeout.
+    /// Fails a batch that a retry could duplicate, because the partition's leader may have
+    /// forgotten this producer by now. This can happen after the machine was suspended, or with a
+    /// long delivery timeout.
     pub(super) fn expire_unsafe_retries(&mut self) {
         if self.window.is_past_deduplication(self.core.cluster.environment().clock.now()) {
             let last = self.last_error.locked().clone();
@@ -51,10 +51,10 @@ impl Sender {
         }
     }
 
-    /// Reports `reason` for the batches in `failed`, and bumps the producer epoch, because they
-    /// leave a gap in the sequence numbers (KIP-360). Batches that may already be written fail too,
+    /// Fails the batches in `failed` with `reason`. They leave a gap in the sequence numbers, so
+    /// this also bumps the producer epoch (KIP-360). Batches that may already be written fail too,
     /// because resending them with new sequence numbers could duplicate them. The rest are sent
-    /// under the new epoch, after which the leader rejects the old one.
+    /// under the new epoch, and the leader then rejects the old epoch.
     fn fail_and_bump_epoch(
         &mut self,
         failed: impl IntoIterator<Item = EncodedBatch>,
@@ -181,9 +181,9 @@ impl Sender {
         self.prepare(pause.max(retry_after.unwrap_or_default()), stale);
     }
 
-    /// Returns the backoff before the next attempt: zero at first, then doubling with every second
-    /// failure. A leadership transfer takes only tens of milliseconds, and doubling every time
-    /// would overshoot it.
+    /// Returns the backoff before the next attempt. It starts at zero and doubles only on every
+    /// second failure, so that the producer does not wait much longer than a leadership transfer,
+    /// which takes tens of milliseconds.
     fn pause(&mut self) -> Duration {
         let doublings = (self.failures.saturating_sub(1) / 2).min(4);
         let pause = Duration::from_millis(if self.failures == 0 { 0 } else { 10 << doublings });
