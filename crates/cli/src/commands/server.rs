@@ -87,8 +87,8 @@ pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
     ended
 }
 
-/// Raises the soft limit on open files to the hard limit. The soft limit is often only 1,024, for
-/// programs that use `select()`.
+/// Raises the soft limit on open files to the hard limit. Systems often set the soft limit to only
+/// 1,024, because `select()` cannot handle more file descriptors.
 fn raise_open_file_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, maximum });

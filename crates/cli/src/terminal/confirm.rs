@@ -6,8 +6,8 @@ use tidelog_broker::logging::escape_controls;
 
 use crate::terminal::{Failure, Globals, Target};
 
-/// Shows `consequence` and the cluster that it affects, and asks for confirmation unless `-y` is
-/// set.
+/// Shows a command's `consequence` and the affected cluster, and asks for confirmation unless `-y`
+/// is set.
 ///
 /// # Errors
 /// If the user declines, or there is no terminal to prompt on.

@@ -1,13 +1,12 @@
 //! Unix timestamps, which tools write in seconds, milliseconds, microseconds or nanoseconds.
 //!
-//! Records carry milliseconds, but `date +%s` prints seconds. The number of digits tells them apart:
+//! Records carry milliseconds, but `date +%s` prints seconds. A number is read as follows:
 //!
-//! | number | read as |
-//! |---|---|
-//! | with a unit: `5ms`, `1798311220s`, `us`, `ns` | that unit |
-//! | 10 digits | seconds (2001 to 2286); as milliseconds they would be early 1970 |
-//! | microseconds or nanoseconds from 2001 to 2100 | an error, since `consume` prints such numbers for milliseconds |
-//! | anything else | milliseconds |
+//! - A number with a unit (`s`, `ms`, `us` or `ns`), such as `1798311220s`, is read in that unit.
+//! - A 10-digit number is seconds (2001 to 2286). As milliseconds, it would be in early 1970.
+//! - A number that falls between 2001 and 2100 when read as microseconds or nanoseconds is rejected
+//!   as ambiguous. It could also be a far-future time in milliseconds, as `consume` prints it.
+//! - Any other number is milliseconds.
 
 use std::ops::Range;
 

@@ -102,7 +102,8 @@ impl FromStr for Moment {
         let invalid = || {
             format!(
                 "{text:?} is not a time: write 2026-11-02T10:00:00Z, 2026-11-02, Unix seconds or \
-                 milliseconds, now, or - or + with a duration in {DURATION_UNITS}"
+                 milliseconds, now, or a relative time such as -1h or +5m; the units are \
+                 {DURATION_UNITS}"
             )
         };
         if text == "now" {

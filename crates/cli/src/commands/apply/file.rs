@@ -2,11 +2,15 @@
 //!
 //! ```toml
 //! [[topic]]
-//! name = "orders"                     # the only required field
-//! partitions = 6                      # if omitted: not compared, or the default if new
-//! replication_factor = 3              # likewise
-//! configs = { "retention.ms" = 1000 } # all overrides; omitted configs are reset
+//! name = "orders"
+//! partitions = 6
+//! replication_factor = 3
+//! configs = { "retention.ms" = 1000 }
 //! ```
+//!
+//! Only `name` is required. If `partitions` or `replication_factor` is omitted, a new topic gets
+//! the default and an existing topic keeps its value. `configs` must list all of the topic's
+//! overrides, because an omitted config is reset to its default.
 
 use std::collections::BTreeMap;
 use std::fmt;

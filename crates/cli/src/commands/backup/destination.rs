@@ -11,10 +11,12 @@ use super::stored;
 use crate::connection::offsets;
 use crate::terminal::Failure;
 
-/// Config overrides for the duration of an import. They keep retention and compaction from deleting
-/// records before verification. They also admit records that were compressed or written under a
-/// higher size limit, and keyless records from before the topic was compacted, and they keep the
-/// records' timestamps. The topic's real configs are applied at the end.
+/// Config overrides that apply until the import completes and sets the topic's real configs.
+///
+/// - Retention and compaction are off, so that no record is deleted before it is verified.
+/// - The topic accepts keyless records, which may date from before compaction was enabled.
+/// - It accepts large records, which may have been compressed or written under a higher limit.
+/// - Records keep their original timestamps.
 const IMPORT_OVERRIDES: [(&str, &str); 5] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),

@@ -147,8 +147,8 @@ impl Export<'_> {
     }
 
     /// Returns the additional reads that an export of a compacted topic needs. `sparse` lists the
-    /// reads that found gaps in the offsets. For each of their partitions that has grown since, the
-    /// additional read covers the new records.
+    /// reads that found gaps in the offsets. If the partition of such a read has grown since, an
+    /// additional read covers its new records.
     ///
     /// During the export, compaction may have removed a record because a newly written record has
     /// the same key. Without that newer record, the key would be missing from the backup.

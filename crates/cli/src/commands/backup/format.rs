@@ -70,7 +70,7 @@ pub(crate) struct Head {
     pub(super) partitions: u32,
     /// The replication factor.
     pub(super) replication_factor: u32,
-    /// The configs that differ from the defaults because they were set explicitly.
+    /// The configs that are set on the topic itself, rather than inherited from the defaults.
     pub(super) configs: BTreeMap<String, String>,
 }
 

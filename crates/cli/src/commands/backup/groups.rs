@@ -105,7 +105,7 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Whether the group has committed offsets for the topic that differ from the imported ones.
+/// Whether the group already has offsets for the topic that differ from those being imported.
 fn has_others(info: &GroupDescription, topic: &TopicName, moved: &[Moved]) -> bool {
     let of_topic = info.partitions.iter().filter(|at| at.partition.topic == *topic);
     let mut committed =

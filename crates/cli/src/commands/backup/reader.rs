@@ -216,7 +216,7 @@ impl<R: BufRead> Reader<R> {
         match self.sums.records() {
             records if records == block => Ok(()),
             records => Err(self.malformed(format!(
-                "this checksum line expects {block} records before it, but found {records}"
+                "expected {block} records before this checksum line, but found {records}"
             ))),
         }
     }

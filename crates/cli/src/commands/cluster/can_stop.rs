@@ -24,8 +24,8 @@ const COLUMNS: &[Column] = &[Column::text("PARTITION"), Column::text("REASON")];
 #[derive(Args, Debug)]
 pub(crate) struct CanStopArgs {
     /// ID of the broker to stop
-    // The broker reads its ID from the same variable, so a pre-stop hook in the broker's container
-    // needs no shell to pass the ID.
+    // The broker also reads its ID from `TIDELOG_BROKER_ID`, so a pre-stop hook in the broker's
+    // container needs no shell to pass the ID.
     #[arg(value_name = "ID", env = "TIDELOG_BROKER_ID")]
     broker: u32,
     /// Keep checking for up to this long, until the broker can be stopped

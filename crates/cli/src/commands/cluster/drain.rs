@@ -77,7 +77,7 @@ pub(super) async fn run(globals: &Globals, args: &DrainArgs) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
-/// Waits until the broker has no replicas left, and then returns that remaining count (0).
+/// Waits until the broker has no replicas left, and returns the number left, which is always 0.
 /// `replicas` is the initial count, for the progress report.
 async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Failure> {
     let id = args.broker;

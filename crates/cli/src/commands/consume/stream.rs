@@ -12,9 +12,9 @@ use super::sink::Sink;
 use crate::terminal::record::{Consumed, Content};
 use crate::terminal::{Failure, Interrupt, Outcomes, chain};
 
-/// Prints at most `number` records, until the reader ends or a signal arrives. A partition error
-/// stops the command immediately, unless `to_end` is set: then the other partitions are finished
-/// first.
+/// Prints at most `number` records, until the reader ends or a signal arrives. An error in one
+/// partition stops the command immediately, unless `to_end` is set. In that case the command first
+/// finishes reading the other partitions.
 ///
 /// The sink is flushed only before waiting and at the end, so available records are written in
 /// batches.

@@ -1,5 +1,5 @@
-//! `tidelog debug bundle`: collects diagnostics into an archive (the bundle), one file (a part) at
-//! a time.
+//! `tidelog debug bundle`: collects diagnostics into an archive, called a bundle. Each file in it
+//! is called a part, and is collected separately.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,8 +17,8 @@ use super::{cluster, data};
 use crate::commands::version;
 use crate::terminal::{Exit, Failure, Globals, Page, plural};
 
-/// The timeout for collecting each part (one file in the archive), so that one unresponsive broker
-/// cannot block the whole bundle.
+/// The timeout for collecting each file of the bundle, so that one unresponsive broker cannot block
+/// the command.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The README.txt included in every bundle.
@@ -36,7 +36,7 @@ brokers/ID/            each broker's effective configuration and metrics
 data/                  with --data: file names and sizes, segment headers, votes, identity
 
 If a part could not be collected, NAME.error.txt gives the reason.
-The bundle has no log lines. Brokers log to stderr, so collect it separately (journalctl -u tidelog).
+The bundle has no log lines. Collect each broker's stderr separately (journalctl -u tidelog).
 ";
 
 /// Arguments of `debug bundle`.

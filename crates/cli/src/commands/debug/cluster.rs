@@ -1,4 +1,4 @@
-//! Collects the parts of a bundle that come from the cluster and its brokers.
+//! Collects the files of a debug bundle that come from the cluster and its brokers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::terminal::{Failure, Globals};
 /// The timeout for fetching a broker's metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The parts that require a connection to the cluster.
+/// The files of the bundle that require a connection to the cluster.
 const CLUSTER_PARTS: [&str; 6] = ["info", "health", "brokers", "topics", "raft", "groups"];
 
 /// All topics, and the errors for those that could not be described.

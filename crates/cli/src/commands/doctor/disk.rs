@@ -33,8 +33,8 @@ pub(super) fn inspect(file: io::Result<File>) -> Finding {
     judge(file.and_then(measure).map_err(|error| error.to_string()))
 }
 
-/// Times fdatasync calls on `file`. Each call follows an append, as in a partition's log, so it
-/// must also persist the new file size.
+/// Times fdatasync calls on `file`. As in a partition's log, each call follows an append, so the
+/// call must also persist the new file size.
 fn measure(mut file: File) -> io::Result<Syncs> {
     let bytes = vec![0xa5; BYTES];
     let began = Instant::now();

@@ -28,9 +28,9 @@ pub(crate) enum GroupCommand {
 /// Arguments of `group describe`.
 #[derive(Args, Debug)]
 #[command(after_help = "LAG counts the retained records that the group has not committed; for a \
-                        compacted topic it is an upper bound. SECONDS is the age of the first of \
-                        them. DELETED (with -o wide) counts records that retention or a trim \
-                        deleted before the group committed them.")]
+                        compacted topic it is an upper bound. SECONDS is the age of the first \
+                        uncommitted record. DELETED (with -o wide) counts records that retention \
+                        or a trim deleted before the group committed them.")]
 pub(crate) struct DescribeArgs {
     /// ID of the group
     pub(crate) group: String,
@@ -45,9 +45,10 @@ pub(crate) struct DescribeArgs {
 /// Arguments of `group seek`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "You don't need to stop native members. Each one is assigned its partitions again \
-        and resumes from the new offsets; it can no longer commit records that it was processing. \
-        Kafka consumers must be stopped first. With --topic, a group that does not exist is created."
+    after_help = "Members that use the Kafka protocol must be stopped first. Members that use \
+        Tidelog's own protocol can keep running: each is assigned its partitions again, resumes \
+        from the new offsets, and can no longer commit the records that it was processing. With \
+        --topic, a group that does not exist is created."
 )]
 pub(crate) struct SeekArgs {
     /// ID of the group

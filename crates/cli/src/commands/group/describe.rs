@@ -89,7 +89,7 @@ async fn show(
     Ok(outcomes)
 }
 
-/// Whether the group's lag may include offsets whose records were compacted away.
+/// Whether the group lags in a compacted topic, where the lag may count removed records.
 async fn lags_in_compacted_topic(admin: &Admin, info: &GroupDescription) -> bool {
     let behind =
         info.partitions.iter().filter(|it| matches!(it.lag, Some(Ok(lag)) if lag.records > 0));

@@ -16,9 +16,10 @@ use crate::terminal::{Column, Exit, Failure, Globals, Page, chain};
 /// can take hours, and the user can press Ctrl-C.
 const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// The result of verifying one replica's checksums. `mended` lists the corruption that was
-/// repaired, `stepped_out` the corruption that took the replica out of service until it is
-/// repaired, and `left` the corruption that remains.
+/// The result of verifying one replica's checksums. The corruption found is in three lists:
+/// - `mended`: corruption that was repaired.
+/// - `stepped_out`: corruption that keeps the replica out of service until it is repaired.
+/// - `left`: corruption that remains.
 #[derive(Debug, Serialize)]
 struct ScrubResult {
     broker: u32,

@@ -17,14 +17,14 @@ pub(super) enum Encoding {
 /// How a line becomes a record.
 #[derive(Clone, Debug)]
 pub(super) enum LineFormat {
-    /// The line is the value. The key, headers and partition are copied from the given record,
-    /// which is built from the flags.
+    /// The line is the value. The `Input` holds the key, headers and partition from the command
+    /// line.
     Value(Input),
-    /// The line is a key, the given separator and a value. The headers and partition are copied
-    /// from the given record, which is built from the flags.
+    /// The line is a key, a separator and a value. The `Input` holds the headers and partition from
+    /// the command line, and the bytes are the separator.
     Keyed(Input, Vec<u8>),
-    /// The input is JSON records. `partition` replaces the partition that a record names, and
-    /// `repartition` discards it.
+    /// The input is JSON records. `partition`, if set, overrides each record's partition number.
+    /// With `repartition`, the producer ignores that number and chooses the partition itself.
     Json { partition: Option<PartitionId>, repartition: bool },
 }
 

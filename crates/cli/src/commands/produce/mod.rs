@@ -18,8 +18,8 @@ use sender::RecordSender;
 use crate::connection::{connect, limits};
 use crate::terminal::{Failure, Globals, Interrupt};
 
-/// The minimum size of the producer's buffer for unacknowledged records. The buffer is larger if
-/// the topic's `max.message.bytes` is, so that any valid record fits.
+/// The minimum size of the producer's buffer for unacknowledged records. A topic with a larger
+/// `max.message.bytes` gets a larger buffer, so that any valid record fits.
 const BUFFER_BYTES_MIN: usize = 32 << 20;
 
 /// Produces the records on stdin and prints their partitions and offsets.

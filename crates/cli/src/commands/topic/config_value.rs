@@ -31,7 +31,7 @@ fn sorted_list(value: &str) -> String {
     Vec::from_iter(items).join(",")
 }
 
-/// Whether brokers only store and report a config, for compatibility with Kafka.
+/// Whether a config has no effect: brokers only store and report it, for Kafka compatibility.
 pub(super) fn has_no_effect(key: &str) -> bool {
     ConfigSpec::find(key).is_some_and(|spec| !spec.has_effect())
 }
@@ -50,8 +50,8 @@ fn why_ignored(key: &str) -> &'static str {
             "a write is always acknowledged by a majority of the replicas"
         }
         Some("compression") => "brokers store batches as the producer compressed them",
-        Some("flush") => "the config durability decides when records are synced",
-        Some("leader" | "follower") => "the broker's replicas.move_rate_max throttles moves",
+        Some("flush") => "the topic's `durability` config decides when records are synced",
+        Some("leader" | "follower") => "the broker's `replicas.move_rate_max` limits replica moves",
         Some("local" | "remote") => "there is no tiered storage",
         Some("unclean") => "only a replica that has all acknowledged records can become the leader",
         _ => "it is stored only for compatibility with Kafka",

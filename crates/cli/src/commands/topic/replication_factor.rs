@@ -54,7 +54,7 @@ pub(super) async fn run(
     };
     globals.output().item("topic.set-replication-factor", &report, |_| report.page())?;
     if args.wait.is_some() && !settled {
-        let message = format!("timed out while replicas of {} are still moving", args.topic);
+        let message = format!("timed out: replicas of {} are still moving", args.topic);
         return Err(Failure::new(message)
             .next_step("the moves continue: run this command again to keep waiting"));
     }

@@ -1,7 +1,8 @@
 //! Finds where the last N records of a partition begin.
 //!
-//! Compaction leaves gaps in the offsets, so the last N offsets may hold fewer than N records. Brokers
-//! do not count records by range, so the search reads backwards from the end in windows that double.
+//! Compaction leaves gaps in the offsets, so the last N offsets may hold fewer than N records.
+//! Brokers cannot count the records in a range, so the search reads backwards from the end, and
+//! doubles the range that it reads at each step.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,9 +15,9 @@ use tidelog_types::{Offset, TopicPartition};
 use super::{compacted_topics, list};
 use crate::terminal::Failure;
 
-/// The largest N for which "the last N records" is exact on every topic. Finding them means reading
-/// them an extra time, so for a larger N this is done only on compacted topics. Other topics rarely
-/// have gaps in their offsets, for example from an earlier cleanup policy.
+/// Up to this count, the search for the last records runs on every topic. The search reads the
+/// records an extra time, so for a larger count it runs only on compacted topics. Other topics are
+/// then assumed to have no gaps in their offsets, though an earlier cleanup policy can leave some.
 const ALWAYS_SEARCH_MAX: u64 = 10_000;
 
 /// How many partitions are searched for their last records at the same time.

@@ -159,8 +159,8 @@ pub(super) fn producer_order(reads: &[Read], verdict: &mut Verdict) {
     }
 }
 
-/// Checks that if one send to a partition completed before another began, it has the lower offset
-/// (guarantee P3 in `docs/guarantees.md`).
+/// Checks that if one send to a partition completed before another began, the earlier send has the
+/// lower offset (guarantee P3 in `docs/guarantees.md`).
 ///
 /// `acks` is sorted by partition and offset. No send may have completed before a send with a lower
 /// offset began, so it is enough to track the latest start time in each partition.

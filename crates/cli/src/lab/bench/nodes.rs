@@ -97,7 +97,7 @@ pub(super) async fn in_sync(
     lag_max: u64,
     within: Duration,
 ) -> Result<(), Failure> {
-    until("the replicas did not all get in sync", within, async || {
+    until("some replicas did not catch up", within, async || {
         if client.admin().health().await?.status != HealthStatus::Healthy {
             return Ok(false);
         }
@@ -117,7 +117,7 @@ pub(super) async fn caught_up(
 ) -> Result<(), Failure> {
     let (id, address) = (BrokerId(broker.id()), broker.ports().client_address());
     let mut goals = Vec::new();
-    until("the leaders did not all report their commit index", within, async || {
+    until("some leaders did not report their commit index", within, async || {
         goals = leaders(client, topic).await?;
         Ok(true)
     })
@@ -186,7 +186,7 @@ pub(super) async fn serving(
     within: Duration,
 ) -> Result<(), Failure> {
     let client = connect(globals, cluster).await?;
-    let what = format!("the partitions of {} did not all elect a leader", topic.name);
+    let what = format!("some partitions of {} did not elect a leader", topic.name);
     until(&what, within, async || {
         let info = client.admin().describe_topic(&topic.name).await?;
         let led = |leader: Option<BrokerId>| leader.is_some_and(|leader| Some(leader.0) != dead);

@@ -185,8 +185,8 @@ struct Sent {
     hash: u64,
     bytes: u64,
     invoked_us: u64,
-    /// The partition in whose count of in-flight records this record was included. `None` if the
-    /// partition was unknown at send time, because no record with the same key had been acked yet.
+    /// The partition whose in-flight count includes this record. `None` if the partition was
+    /// unknown at send time, because no record with the same key had been acked yet.
     counted: Option<PartitionId>,
 }
 

@@ -1,4 +1,4 @@
-//! Progress counters that the producers of a load share, in total and per partition.
+//! Progress counters that the demo's producers share, in total and per partition.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -116,8 +116,8 @@ impl LoadStats {
         partition.watched_us.store(self.now_us(), Ordering::Relaxed);
     }
 
-    /// The longest gap between consecutive acks of a partition that ended after [`Self::watch`] was
-    /// called.
+    /// The longest gap between a partition's consecutive acks. Only gaps that ended after the call
+    /// to [`Self::watch`] count.
     #[must_use]
     pub fn longest_pause(&self, partition: u32) -> Duration {
         let longest = self.partitions[partition as usize].gap_us_max.load(Ordering::Relaxed);

@@ -10,10 +10,10 @@ const EXIT_ORPHANED: i32 = 3;
 
 /// Exits this process as soon as its standard input closes.
 ///
-/// This implements `server --exit-with-parent`. The parent holds the other end of the pipe and
-/// never writes to it, and the kernel closes it when the parent exits, even on SIGKILL. A frozen
-/// parent keeps its brokers alive. `PR_SET_PDEATHSIG` is not used because it is Linux-only and
-/// fires when the *thread* that started the child exits.
+/// This implements `server --exit-with-parent`. Standard input is a pipe whose other end the parent
+/// holds but never writes to. The kernel closes that end when the parent exits, even on SIGKILL. A
+/// frozen parent keeps its brokers alive. `PR_SET_PDEATHSIG` is not used because it is Linux-only
+/// and fires when the *thread* that started the child exits.
 pub fn parent_watch() {
     let watch = || {
         let mut input = std::io::stdin().lock();

@@ -1,10 +1,12 @@
 //! `tidelog bench disk`: measures durable write throughput without a broker.
 //!
 //! Three processes write the same random data concurrently, like three replicas sharing a disk, and
-//! call `fdatasync` after every write. The reported throughput is per process, which is an upper
-//! bound on the produce throughput of such a cluster. Each configuration first appends to new files
-//! and then overwrites them. Overwriting models a broker that reuses old segment files, which need
-//! no block allocation or size update. Each file is written by its own thread.
+//! call `fdatasync` after every write. Each file is written by its own thread. The reported
+//! throughput is per process, which is an upper bound on the produce throughput of such a cluster.
+//!
+//! For each combination of write size and file count, the processes first append to new files and
+//! then overwrite them. Overwriting models a broker that reuses old segment files, which need no
+//! block allocation or size update.
 
 mod writer;
 mod writers;

@@ -24,8 +24,8 @@ const WRITE_BYTES: u32 = 512 * 1024;
 /// workload did, but without going through a broker.
 #[derive(Clone)]
 pub(super) struct Bystander {
-    /// The directory for the files. They are never deleted during the benchmark, because discarding
-    /// their blocks could stall the disk in the next run.
+    /// The directory for the files. The files are not deleted during the benchmark, because freeing
+    /// their blocks could stall the disk during the next measurement.
     dir: PathBuf,
     /// The bytes that the hot-partition workload has written in all rounds so far.
     hot: Arc<Counter>,
@@ -38,9 +38,9 @@ impl Bystander {
         Self { dir: dir.to_owned(), hot, turn, payloads: Payloads::random(WRITE_BYTES) }
     }
 
-    /// Writes until this workload has written as many bytes as the hot-partition workload,
-    /// spreading the writes evenly over one measurement. Adds the bytes written per file to
-    /// `written`. Returns only on error.
+    /// Writes as many bytes as the hot-partition workload has written, spread evenly over one
+    /// measurement, and then waits forever. Adds the bytes written per file to `written`. Returns
+    /// only on error.
     pub(super) async fn write(&self, written: &Counter) -> io::Result<()> {
         let remaining = self.hot.bytes().saturating_sub(written.bytes());
         let writes = u32::try_from(remaining / u64::from(WRITE_BYTES)).unwrap_or(u32::MAX).max(1);

@@ -133,9 +133,9 @@ impl Pressure {
 
     /// Runs this workload until `work` completes.
     ///
-    /// The competing client represents one on another machine, so it runs on a separate
-    /// low-priority thread. The benchmark should measure the brokers' work, not the client's CPU
-    /// usage.
+    /// The competing client runs on a separate low-priority thread, because it stands in for a
+    /// client on another machine. The benchmark should measure the brokers' work, not the client's
+    /// CPU usage.
     pub(super) async fn beside<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -144,7 +144,7 @@ impl Pressure {
         let pressure = self.clone();
         // After Ctrl-C, no task waits for the workload's result, so ignore a failure to send it.
         let run_load = move || drop(end.send(pressure.run_until(stopped)));
-        let cannot = |err| Failure::because("cannot start a thread", &err);
+        let cannot = |err| Failure::because("cannot start the competing workload's thread", &err);
         thread::Builder::new().name("competitor".to_owned()).spawn(run_load).map_err(cannot)?;
         let gone = || {
             Failure::new(format!("the competing workload ({}) stopped unexpectedly", self.name()))
