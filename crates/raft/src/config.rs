@@ -61,9 +61,9 @@ pub(crate) enum Proposal {
 pub(crate) struct Records {
     /// The leader's wall clock at the time of the proposal.
     pub(crate) append_time: Timestamp,
-    /// The sequence number that the leader gave this proposal within its term. If an earlier
-    /// proposal was rejected, the log sees a gap in these numbers and gives this entry's records no
-    /// offsets. A batch therefore cannot take effect after an earlier one was rejected.
+    /// The sequence number that the leader gave this proposal within its term. A rejected proposal
+    /// leaves a gap in these numbers, and the log assigns no offsets to records that follow a gap.
+    /// A batch therefore cannot take effect after an earlier one was rejected.
     pub(crate) ordinal: u64,
     /// The batch headers. Their offsets are assigned when the entry is appended to the log.
     pub(crate) batches: SmallVec<[Info; 1]>,
@@ -220,9 +220,9 @@ pub(crate) fn raft_settings(
         election_timeout_max: millis(election.end),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
-        // openraft must not take snapshots on its own schedule. Our snapshots are the checkpoints
-        // that the log writes when a segment rolls, and we ask openraft for one when old segments
-        // are due for deletion.
+        // openraft must not take snapshots on its own schedule. The log writes a checkpoint
+        // whenever a segment rolls, and those serve as snapshots. We ask openraft to take one only
+        // when old segments are due for deletion.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         replication_lag_threshold: u64::MAX,

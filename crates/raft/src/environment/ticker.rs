@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Aligns timers to multiples of their period since a common origin, so tasks whose periods divide
-/// each other wake together. Waking the process costs more than most of these tasks do.
+/// Makes periodic tasks wake at the same moment, because waking the process costs more than most of
+/// them do. Each timer fires at multiples of its period, counted from a common start time.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticker {
     origin: Instant,

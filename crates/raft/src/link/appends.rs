@@ -30,9 +30,9 @@ pub(super) struct Appends<'s, S> {
     /// The append requests that openraft wants to send, or `None` once it has no more. The stream
     /// of responses then ends after the last outstanding one, as openraft expects.
     input: Option<S>,
-    /// The stream to the follower, which is not opened until openraft supplies the first request.
-    /// openraft backs off only while it prepares a request, so it would retry an earlier connection
-    /// error in a tight loop.
+    /// The stream to the follower, which is opened only when openraft supplies the first request.
+    /// openraft backs off only while it prepares a request. If connecting failed before that,
+    /// openraft would retry in a tight loop.
     stream: Option<AppendStream>,
     /// The number of requests that await a response.
     outstanding: usize,
@@ -142,12 +142,12 @@ where
     }
 
     /// Sends a request, but delays it if it only advances the commit index. When entries arrive one
-    /// at a time, every second request is commit-only. The next entries can carry the commit index
-    /// instead, since no client waits for a partition's follower to apply. Brokers do act on
-    /// metadata commits, so those are never delayed.
+    /// at a time, every second request is of that kind. If new entries arrive during the delay,
+    /// their request carries the commit index and the delayed one is dropped. openraft needs no
+    /// response to a dropped request, because a later response covers all earlier ones.
     ///
-    /// openraft doesn't miss the response to a dropped request: a later response covers all earlier
-    /// ones.
+    /// The delay is harmless, since no client waits for a partition's follower to apply entries.
+    /// The metadata Raft group is never delayed, because every broker acts on its commits.
     async fn take(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), RpcError> {
         let before = request.prev_log_id.as_ref().map(position);
         let is_commit_only = request.entries.is_empty() && before.is_some() && before == self.sent;

@@ -112,7 +112,7 @@ impl Demux {
         let pending = Arc::clone(self.pending.entry(group).or_default());
         // While openraft waits for a full or hanging disk, it queues every request, and callers
         // keep timing out and retrying. Reject the excess, or the queue would grow without bound.
-        // Don't do this if the disk is merely slow: the requests then still keep the leader in
+        // Don't reject them if the disk is merely slow, because the leader needs them to stay in
         // contact with its quorum.
         let many = Arc::strong_count(&pending) > CALLS_PER_GROUP_MAX + 1;
         if many && self.groups.space() >= DiskSpace::Full && !self.streams.contains_key(&stream) {
@@ -172,9 +172,8 @@ impl Demux {
         Ok(())
     }
 
-    /// Handles a coalesced heartbeat: one message that covers all quiesced (idle, without their own
-    /// heartbeats) Raft groups that the caller leads. The response lists those that are awake on
-    /// this node.
+    /// Handles a coalesced heartbeat: one message that replaces the heartbeats of all idle Raft
+    /// groups that the caller leads. The response lists those that are still active on this node.
     fn handle_heartbeat(&self, beat: v1::Beat) -> v1::BeatReply {
         let (heartbeats, list) = (self.groups.heartbeats(), beat.list);
         if beat.groups.is_empty() {

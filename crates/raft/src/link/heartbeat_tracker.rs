@@ -12,9 +12,9 @@ use tidelog_types::NodeId;
 use tidelog_types::sync::RwLockExt;
 use tokio::time::Instant;
 
-/// Tracks when each peer last sent or responded to a coalesced heartbeat (one message for all idle
-/// Raft groups). Also counts how often local replicas have quiesced (stopped their own heartbeats
-/// and timers) or woken.
+/// Tracks when each peer last sent or responded to a coalesced heartbeat, the one message that
+/// covers all idle Raft groups. Also counts how often local replicas have gone idle (quiesced) or
+/// woken.
 #[derive(Debug, Default)]
 pub(crate) struct HeartbeatTracker {
     answered: RwLock<BTreeMap<NodeId, Instant>>,
@@ -55,8 +55,8 @@ impl HeartbeatTracker {
     }
 
     /// Records a heartbeat in which `leader` listed its quiesced Raft groups under the id `list`.
-    /// `all_quiesced` says whether all of them are quiesced on this node too. `change_count` is the
-    /// value of [`Self::change_count`] from before that was checked.
+    /// `all_quiesced` says whether all of them are quiesced on this node too. The caller must read
+    /// [`Self::change_count`] before it checks that, and pass the value as `change_count`.
     pub(crate) fn record_list(
         &self,
         leader: NodeId,

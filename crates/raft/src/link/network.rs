@@ -109,10 +109,10 @@ impl Link {
         *acked = (*acked).max(Some(last));
     }
 
-    /// Returns the last entry that the follower has acked, if the next request should remind the
-    /// follower of it. A follower that restarted without that entry learns this way that its disk
-    /// lost data. `prev` is the request's previous log position, and `is_first` says whether the
-    /// request is the first on its stream.
+    /// Returns the last entry that the follower has acked, if the next request should report it. If
+    /// the follower restarted without that entry, the report tells it that its disk lost data.
+    /// `prev` is the request's previous log position, and `is_first` says whether the request is
+    /// the first on its stream.
     pub(super) fn acked(&self, prev: Option<LogPosition>, is_first: bool) -> Option<LogPosition> {
         match self.lane {
             // This is a heartbeat, in which openraft sets the previous log position to the last

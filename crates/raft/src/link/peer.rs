@@ -36,8 +36,8 @@ pub enum PeerStatus {
     Dead,
 }
 
-/// A peer's wall clock counts as having jumped if the time that it reports differs by this much
-/// from its previous report plus the time elapsed since.
+/// A peer's wall clock counts as having jumped if it is this many milliseconds away from the
+/// expected time, which is the peer's previous report plus the time since then.
 const CLOCK_JUMP_MS: i64 = 60 * 1000;
 
 /// The timing of the failure detector.
@@ -345,8 +345,8 @@ impl Peer {
     }
 
     /// Processes a probe response. `run` holds the random id that the peer's process chose at
-    /// startup. If it changes, the peer has restarted, which counts as a failure however brief it
-    /// was.
+    /// startup. A new id means that the peer has restarted, and even a quick restart counts as a
+    /// failure.
     fn record_probe(&self, response: &RaftResponse, run: &mut Option<u64>) {
         let Some(ResponseBody::Probe(reply)) = &response.body else { return };
         self.observed.locked().low_on_space = reply.low_on_space;
@@ -378,9 +378,9 @@ impl Peer {
         }
     }
 
-    /// Whether this peer should be replaced as a leader. That is the case if it has died or become
-    /// unable to connect to this node since `heard`, the time of its last message as the leader, or
-    /// if it has sent nothing for `wait_max`.
+    /// Whether this peer should be replaced as a leader. `heard` is the time of its last message as
+    /// the leader. Returns `true` if the peer has since died or become unable to connect to this
+    /// node, or if it has sent nothing for `wait_max`.
     pub(crate) fn is_gone(&self, heard: Option<Instant>, wait_max: Duration) -> bool {
         let is_dead = *self.status.borrow() == PeerStatus::Dead;
         let lost = self.observed.locked().lost;

@@ -43,9 +43,10 @@ async fn within<T>(wait_max: Duration, message: impl Future<Output = T>) -> Resu
 /// The sending end of a response stream.
 type ResponseSender = mpsc::Sender<Result<v1::ReadLogResponse, Status>>;
 
-/// Streams the requested entries of `log` to another replica. `permit` counts against the limit on
-/// concurrent `ReadLog` calls until all are sent. Only the leader may serve a request without an
-/// end index, so such a request needs a `handler` to confirm that this replica leads.
+/// Streams the requested entries of `log` to another replica. `permit` limits the number of
+/// concurrent `ReadLog` calls, and is held until the last entry is sent. Only the leader may serve
+/// a request without an end index, so such a request needs a `handler` to confirm that this replica
+/// leads.
 pub(super) fn serve(
     handler: Option<Arc<dyn RequestHandler>>,
     log: Arc<Log>,
@@ -107,7 +108,7 @@ async fn send(
     while next < end {
         let entries = load(log, executor, next..end).await?;
         let Some(last) = entries.last() else {
-            return Err(Status::aborted("the log was truncated during the read"));
+            return Err(Status::aborted("the source log was truncated while it was being copied"));
         };
         next = LogIndex(last.index + 1);
         let message = v1::ReadLogResponse { entries, ..v1::ReadLogResponse::default() };
@@ -174,9 +175,9 @@ fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
 
 /// A stream of log entries from another replica.
 pub(crate) struct LogStream {
-    /// The source replica's term and node id, as proof that a quorum has just confirmed it as the
-    /// leader. It is set only when the rest of the log was requested, because only the leader may
-    /// serve that. Any replica may serve a bounded range.
+    /// The source replica's term and node id, which show that a quorum has just confirmed it as the
+    /// leader. Set only if the request had no end index. Only the leader may serve such a request,
+    /// whereas any replica may serve a bounded range.
     pub(crate) vote: Option<Vote>,
     /// If the source replica has already deleted the first requested entries: its snapshot
     /// (checkpoint), after which the streamed entries start.

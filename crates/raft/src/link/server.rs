@@ -79,9 +79,9 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     /// The replica's log.
     fn log(&self) -> Arc<Log>;
     /// Handles an idle leader's request to quiesce, that is, to stop this replica's timers. `term`
-    /// and `last` are the leader's term and last log index. `list` is the id that later coalesced
-    /// heartbeats send in place of the list of quiesced Raft groups. Returns `false` if the replica
-    /// declines.
+    /// and `last` are the leader's term and last log index. The request is part of a list of idle
+    /// Raft groups, and later heartbeats repeat only that list's id, `list`. Returns `false` if the
+    /// replica declines.
     fn quiesce_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool;
 }
 

@@ -64,9 +64,9 @@ pub(crate) fn log_id_in(id: v1::RaftLogId) -> LogId {
 pub(crate) fn append_out(request: AppendEntriesRequest<TypeConfig>) -> (v1::AppendRequest, usize) {
     let entries: Vec<v1::RaftEntry> = request.entries.into_iter().map(entry_out).collect();
     let bytes = entries.iter().flat_map(|entry| &entry.parts).map(bytes::Bytes::len).sum();
-    // openraft reads the commit position after it has checked that it still leads, so a deposed
-    // leader can pick up a position that its successor committed. Don't send that position: the
-    // follower would commit the deposed leader's entries.
+    // openraft first checks that this replica leads and only then reads the commit position. A
+    // leader that is deposed in between can read a position that its successor committed. Don't
+    // send that position: the follower would commit the deposed leader's entries.
     let term = request.vote.leader_id.term;
     let commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     let message = v1::AppendRequest {

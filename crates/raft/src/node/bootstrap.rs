@@ -39,9 +39,9 @@ const FIRST_ELECTION_PAUSE: Duration = Duration::from_millis(20);
 /// succession, before it retries at a slower pace.
 const FIRST_ELECTION_TRIES: u32 = 6;
 
-/// How long a newly opened replica waits for a leader before it campaigns: the initial wait, the
-/// extra wait per voter with a lower id, and the maximum. The wait doubles each time, because a new
-/// attempt aborts an election that is merely slow.
+/// How long a newly opened replica waits for a leader before it campaigns. It first waits for
+/// `LEADERLESS_FIRST`, plus `LEADERLESS_STEP` for each voter with a lower id. The wait then doubles
+/// up to `LEADERLESS_MAX`, because each new attempt aborts an election that may just be slow.
 const LEADERLESS_FIRST: Duration = Duration::from_secs(1);
 const LEADERLESS_STEP: Duration = Duration::from_millis(200);
 const LEADERLESS_MAX: Duration = Duration::from_secs(8);
@@ -81,8 +81,8 @@ pub(super) async fn run_first_election(replica: Replica) {
 }
 
 /// Campaigns until there is a leader. This speeds up the election after all voters restart
-/// together: no replica then sees a leader fail, so none starts a fast failover, and the regular
-/// election timeouts are long.
+/// together. No replica has seen a leader fail in that case, so all would otherwise wait for the
+/// long election timeout.
 pub(super) async fn campaign_while_leaderless(replica: Replica) {
     let before = replica.voters().iter().take_while(|voter| **voter != replica.me).count();
     let first = LEADERLESS_FIRST + LEADERLESS_STEP * before as u32;
@@ -102,8 +102,8 @@ async fn campaign(
         if timeout(pause, elected).await.is_ok() {
             return;
         }
-        // Skip this attempt if, among other reasons, we have just voted for a candidate. That
-        // candidate may already have won, and another election would depose it.
+        // Don't campaign right after voting for another candidate. That candidate may already have
+        // won, and another election would depose it.
         if !wants() || replica.may_campaign().is_err() || replica.is_electing() {
             continue;
         }

@@ -58,11 +58,12 @@ fn classify(own: Timestamp, others: &[Timestamp]) -> ClockStatus {
     }
 }
 
-/// The local clock, or the median of all brokers' clocks while the local one is far from most of
-/// them.
+/// A wall clock that corrects for skew. It returns the local time, unless that is far from most
+/// brokers' clocks. In that case it returns the median of all brokers' clocks.
 ///
-/// A peer's clock counts from its first report. After this machine resumes from suspension, the
-/// peers' clocks appear to be behind until their next reports arrive a moment later.
+/// A peer's clock is included once the peer has reported it. After this machine resumes from
+/// suspension, the peers' clocks appear to be behind until their next reports arrive a moment
+/// later.
 #[derive(Debug)]
 pub(super) struct AgreedClock {
     own: Arc<dyn Clock>,

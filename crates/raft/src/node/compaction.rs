@@ -114,8 +114,8 @@ impl Shared {
             Some(to) => match self.has_compacted(partition, to).await {
                 ReplicaProgress::Compacted => Some(to),
                 // A replica can compact only closed segments, and closes its active segment only
-                // when the next entry arrives. An idle topic gets no entry, so append a compaction
-                // command that changes nothing.
+                // when the next entry arrives. An idle topic gets no new entries, so append a
+                // compaction command that has no other effect.
                 ReplicaProgress::Lagging if is_idle(&partition.replica.log, now) => {
                     Some(Offset::ZERO)
                 }

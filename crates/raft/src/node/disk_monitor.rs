@@ -32,7 +32,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// move whenever a busy disk stalls. If it is too long, their partitions stay unavailable.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
 
-/// The id of the oldest unfinished disk flush, and since when that flush has been the oldest.
+/// The id of the oldest unfinished disk flush, and the time when it became the oldest.
 struct Oldest {
     number: Option<u64>,
     since: Instant,
@@ -126,7 +126,9 @@ fn log_change(before: DiskSpace, now: DiskSpace, free_bytes: u64, free_min: u64,
     match now {
         DiskSpace::Hangs => {
             error!(
-                timeout = ?HANGS_AFTER, "the disk hangs: a write timed out, so leadership is moving to other brokers"
+                timeout = ?HANGS_AFTER,
+                "the disk is not responding: a write timed out, so leadership is moving to other \
+                 brokers"
             );
         }
         DiskSpace::Full => {

@@ -1,8 +1,9 @@
-//! Sends coalesced heartbeats: one message to each peer covers all quiesced (idle, without their
-//! own heartbeats) Raft groups that this node leads.
+//! Sends coalesced heartbeats. An idle Raft group stops its own heartbeats (it quiesces), and one
+//! message to each peer covers all quiesced Raft groups that this node leads.
 //!
-//! A heartbeat lists those Raft groups under a list id. As long as no Raft group quiesces or wakes,
-//! later heartbeats repeat only the id, so their cost doesn't depend on the number of Raft groups.
+//! A heartbeat lists those Raft groups and gives the list an id. As long as no Raft group quiesces
+//! or wakes, later heartbeats repeat only the id, so their cost doesn't depend on the number of
+//! Raft groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,8 +28,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for a response before sending the same peer another heartbeat.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Scan all Raft groups once per this many heartbeats, even if none has changed. The scan quiesces
-/// idle Raft groups (stops their own heartbeats and timers), and wakes quiesced ones that have lost
+/// The node scans all Raft groups once per this many heartbeats, even if none has changed. The scan
+/// stops the heartbeats and timers of idle Raft groups, and restarts them for those that have lost
 /// contact with their leader or quorum.
 const SCAN_EVERY_HEARTBEATS: u32 = 4;
 
@@ -36,15 +37,15 @@ const SCAN_EVERY_HEARTBEATS: u32 = 4;
 /// groups. The next heartbeat sends the whole list again.
 const REPEATS_MAX: u32 = 19;
 
-/// On a node with at least this many Raft groups, a newly created one stops its own heartbeats
-/// (quiesces) after a shorter idle time. Otherwise, when many are created at once, the heartbeats
-/// of the first ones would slow down the creation of the rest. On a node with fewer, heartbeats are
-/// cheap and a first write is likely to follow soon.
+/// If a node has at least this many Raft groups, a new Raft group stops its heartbeats after a
+/// shorter idle time. Otherwise, when many are created at once, the heartbeats of the first ones
+/// would slow down the creation of the rest. With fewer Raft groups, heartbeats are cheap and a
+/// first write is likely to follow soon.
 const MANY_GROUPS: usize = 100;
 
-/// How long a newly bootstrapped Raft group must be idle before it quiesces, on a node with at
-/// least `MANY_GROUPS` Raft groups. A write that was already waiting reaches the log within this
-/// time.
+/// How long a new Raft group must be idle before it stops its heartbeats, on a node with at least
+/// `MANY_GROUPS` Raft groups. This is long enough for a write that was waiting for the Raft group
+/// to reach its log.
 const UNUSED_AFTER: Duration = Duration::from_millis(100);
 
 /// A heartbeat that was sent, and its response.
@@ -59,12 +60,12 @@ struct Sent {
     reply: Option<v1::BeatReply>,
 }
 
-/// For each live peer, whether it accepts one coalesced heartbeat in place of those of all idle
-/// Raft groups. Older versions don't.
+/// For each live peer, whether it supports coalesced heartbeats, which cover all idle Raft groups
+/// in one message. Older versions don't.
 type Support = BTreeMap<NodeId, bool>;
 
-/// Each heartbeat lists the idle (quiesced) Raft groups that it covers. This is what the node
-/// remembers about the lists that it last sent to its peers.
+/// What this node remembers about the lists of idle (quiesced) Raft groups that it last sent to its
+/// peers in heartbeats.
 #[derive(Default)]
 struct Lists {
     /// The id of the current lists. A heartbeat sends only this id while the lists are unchanged.
@@ -147,8 +148,8 @@ pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
 
 type Due = Vec<(Arc<Replica>, v1::SleepingGroup)>;
 
-/// The idle Raft groups that this node leads. Each has stopped its own heartbeats (is quiesced), or
-/// has asked its followers to agree to that.
+/// The idle Raft groups that this node leads. Each has either stopped its own heartbeats or is
+/// waiting for its followers to agree to that.
 type Idle = Vec<(RaftGroupId, Arc<Replica>, IdleLeader)>;
 
 /// Quiesces the Raft groups that have been idle long enough, and wakes those that have lost contact

@@ -17,9 +17,9 @@ type Created = Result<Arc<Log>, OpenError>;
 pub(super) struct LogCreator(Mutex<Vec<(NewLog, oneshot::Sender<Created>)>>);
 
 impl LogCreator {
-    /// Builds a log in a temporary directory, then renames it into place together with all other
-    /// logs that are built by then. No timer is needed to form a batch: the rename job waits in the
-    /// executor's queue behind the other builds.
+    /// Builds a log in a temporary directory, then renames it into place in one batch with all
+    /// other logs that are ready by then. Batches form without a timer, because the rename job
+    /// waits in the executor's queue behind the jobs that build the other logs.
     pub(super) async fn create(
         self: &Arc<Self>,
         executor: &dyn Executor,

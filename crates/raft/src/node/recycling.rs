@@ -12,8 +12,8 @@ use tracing::warn;
 use super::Shared;
 use crate::store::disk_space::DiskSpace;
 
-/// How long to wait for the files to be removed. The removal continues in the background, and the
-/// next startup deletes any leftovers.
+/// How long to wait for old segment files to be removed. After this timeout, the removal continues
+/// in the background, and the next startup deletes any leftovers.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lets a log keep the files of its deleted segments for reuse until the next periodic cleaning,
@@ -23,15 +23,15 @@ pub(super) async fn age(shared: &Shared, log: Arc<Log>) {
     keep(shared, log, if has_space { shared.config.spares_max } else { 0 }).await;
 }
 
-/// Removes the files that all logs have kept from deleted segments for reuse. The logs keep no more
-/// such files until the next periodic cleaning.
+/// Removes the old segment files that the logs have kept for reuse. The logs then keep no such
+/// files until the next periodic cleaning.
 pub(super) async fn delete_all(shared: &Shared) {
     let logs: Vec<_> = shared.groups().values().map(|hosted| hosted.log()).collect();
     join_all(logs.into_iter().map(|log| keep(shared, log, 0))).await;
 }
 
-/// As soon as the disk runs low, removes the files that were kept from deleted segments for reuse,
-/// so that the space they take never causes a write to be rejected.
+/// Removes the old segment files that were kept for reuse as soon as the disk runs low, so that the
+/// space they take never causes a write to be rejected.
 pub(super) async fn delete_when_low(shared: Arc<Shared>) {
     let mut space = shared.space.subscribe();
     while space.changed().await.is_ok() {

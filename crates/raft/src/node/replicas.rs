@@ -181,8 +181,8 @@ impl Node {
     }
 
     /// Stops a replica and deletes its files, but keeps its vote. Does nothing if there is no
-    /// replica. Call this only when the topic's deletion is committed, with `released` 0, or when
-    /// the membership entry at `released` has removed this node.
+    /// replica. Call this only after a membership entry has removed this node, with that entry's
+    /// index as `released`, or after the topic's deletion is committed, with `released` set to 0.
     ///
     /// If the replica is later recreated, it stays out of elections until its log reaches
     /// `released`. Other replicas may not have seen that membership and may still count it as a
@@ -280,9 +280,8 @@ impl Node {
         }
     }
 
-    /// Returns a boxed future instead of being an `async fn`, whose body is compiled in each crate
-    /// that polls it. This keeps openraft from being compiled again in every crate that opens a
-    /// Raft group.
+    /// Opens a Raft group's log and starts its replica. This returns a boxed future, because an
+    /// `async fn` would compile openraft again in every crate that opens a Raft group.
     #[inline(never)]
     fn open_group(
         &self,
@@ -359,8 +358,8 @@ impl Node {
 
     /// Opens the Raft group's log, or creates it with its `first` entry if this node has no trace
     /// of it. A replica that is only partly present is quarantined, because it may have forgotten a
-    /// vote. Also returns whether an incomplete write (a torn tail) was cut from the log, and the
-    /// log has not yet been compared with the other replicas.
+    /// vote. The returned flag is `true` if an incomplete write was discarded from the end of the
+    /// log, and the other replicas have not yet confirmed that no committed entry was lost.
     async fn open_log(
         &self,
         group: RaftGroupId,

@@ -30,8 +30,8 @@ pub struct NodeConfig {
     /// groups are active. Failures are normally detected sooner, by the probes between brokers: see
     /// `probe`.
     pub heartbeat: Duration,
-    /// The minimum election timeout. It is much longer than `probe_missed`, because elections would
-    /// only add to a load that is already delaying heartbeats.
+    /// The minimum election timeout. It is much longer than `probe_missed`, because heartbeats can
+    /// be late under heavy load, and elections would only add to that load.
     pub election_min: Duration,
     /// The maximum election timeout. It is also the leader's lease: the time after a leader's last
     /// message during which its followers reject other candidates.
@@ -49,8 +49,9 @@ pub struct NodeConfig {
     /// The interval between checks for segments to delete. A longer interval makes retention less
     /// precise.
     pub clean_every: Duration,
-    /// The maximum number of deleted segment files that each log keeps, for a few cleaning rounds,
-    /// to recycle as new segments. Fewer slow down busy logs, and more use more disk space.
+    /// The maximum number of deleted segment files that each log keeps for a few cleaning rounds,
+    /// to reuse them for new segments. A lower limit slows down busy logs, and a higher one uses
+    /// more disk space.
     pub spares_max: usize,
     /// The settings of the scrubber, which rereads logs to detect corruption.
     pub scrubbing: ScrubConfig,
@@ -62,8 +63,8 @@ pub struct NodeConfig {
     /// The maximum bytes per second that this node reads from disk for all consumers together. 0 is
     /// unlimited. If this is below the produce rate, lagging consumers never catch up.
     pub read_rate_max: u64,
-    /// How consumers that read old data, and high-throughput partitions, are throttled in favor of
-    /// small writes.
+    /// The limits that keep small writes fast by throttling high-throughput partitions and
+    /// consumers that read old data.
     pub bulk: BackgroundLimits,
     /// The node rejects records when the disk has fewer free bytes than this. 0 disables the check.
     /// If this is less than a second or two of writes, the disk can still fill up.

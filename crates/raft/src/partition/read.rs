@@ -57,8 +57,8 @@ impl Partition {
     }
 
     /// Like [`Partition::read`], for a streaming consumer whose disk reads are slowed down while
-    /// the node serves small, latency-sensitive writes. Sets `pause` to the delay before the
-    /// consumer's next read, for which the caller passes it to [`Partition::read_due`].
+    /// the node serves small, latency-sensitive writes. Stores the required delay in `pause`. Pass
+    /// that to [`Partition::read_due`] to learn when the next read may start.
     ///
     /// # Errors
     /// See [`ReadError`].

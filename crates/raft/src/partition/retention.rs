@@ -49,9 +49,9 @@ impl Partition {
     }
 
     /// Returns the wall-clock time that the last [`Partition::retain`] used, or `None` on a
-    /// follower. Compaction reuses this time instead of checking the clock again. Each check
-    /// accepts a limited step forward, so extra checks would accept a clock that has jumped ahead
-    /// sooner.
+    /// follower. Compaction reuses this time instead of checking the clock for a jump again. Each
+    /// such check moves the last trusted time forward, so extra checks would shorten the protection
+    /// against a clock that has jumped ahead.
     pub(crate) fn cleaned_at(&self) -> Option<Timestamp> {
         let leads = self.replica.leadership.borrow().role == Role::Leader;
         self.cleaned_at.locked().filter(|_| leads)
@@ -69,9 +69,9 @@ impl Partition {
         admitted.await.ok().flatten()
     }
 
-    /// Returns a time, taken from the log, that a correct clock has reached or is about to reach. A
-    /// new leader compares its clock with this time to detect a forward jump. Zero if the log gives
-    /// no hint.
+    /// Estimates from the log a time that a correct clock has reached or will soon reach. A new
+    /// leader compares its clock with this time to detect a forward jump. Returns zero if the log
+    /// gives no hint.
     fn earlier(&self) -> Timestamp {
         let (segments, config) = (self.replica.log.segments(), self.config());
         let oldest = segments.first().map_or(0, |segment| segment.append_time.0);

@@ -61,8 +61,8 @@ pub trait Configs: Send + Sync + fmt::Debug + 'static {
 /// than `CLEAN_TIMEOUT`, the time that the periodic cleaning allows for each partition.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A partition may delete data only if this node confirmed within this time that its metadata is
-/// current. With a shorter time, cleaning many partitions needs more such confirmations.
+/// The maximum age of the metadata on which a partition may base a deletion. With a lower limit,
+/// the node must refresh its metadata more often while it cleans many partitions.
 const REFRESH_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The latest configurations, during one round of cleaning or compaction. The metadata is refreshed

@@ -84,9 +84,9 @@ impl CatchUpBarrier {
         self.0.locked().allows(log, log.last()).is_ok()
     }
 
-    /// Lowers the position that a candidate's log must reach to get this replica's vote. That
-    /// restriction applies after an incomplete write (a torn tail) was cut from this log. `None`
-    /// lifts it.
+    /// Lowers the position that a candidate's log must reach to get this replica's vote. This
+    /// restriction applies after an incomplete write was discarded from the end of the log. Passing
+    /// `None` lifts it.
     pub(super) fn lower_requirement(&self, position: Option<LogPosition>) {
         let mut missing = self.0.locked();
         missing.required = missing.required.min(position);

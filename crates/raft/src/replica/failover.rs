@@ -27,8 +27,9 @@ use crate::config::{TypeConfig, Vote, log_id, position};
 use crate::link::peers::Peers;
 use crate::link::wire;
 
-/// The backoff between failover pre-votes, which grows fourfold up to the maximum. The other voters
-/// notice a crash moments later than this one, and a restart one probe later.
+/// The backoff between failover pre-votes, which grows fourfold up to the maximum. Retries are
+/// needed because other voters may notice the failure later than this one: moments later after a
+/// crash, and one probe later after a restart.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -41,8 +42,9 @@ const FAILOVER_MAX: Duration = Duration::from_secs(15);
 /// retried late.
 const WINNER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A leader that is silent for this long counts as lost even if its node is alive. It has stopped
-/// leading, or was never heard since this replica opened. Heartbeats come every 500 ms by default.
+/// A leader that is silent for this long counts as lost even if its node is alive. Either it has
+/// stopped leading, or this replica has not heard from it since opening. Heartbeats come every 500
+/// ms by default.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// How long a voter may take to respond to a failover pre-vote.
@@ -149,8 +151,8 @@ impl Failover {
 
 impl Replica {
     /// Whether this replica knows of no working leader, when the node `asker` requests its vote.
-    /// The last known leader doesn't count if it is `asker`, which would not campaign if it still
-    /// led, or if it is this node before a restart.
+    /// `asker` doesn't count as the leader, because a leader would not campaign. Neither does this
+    /// node if it only led before a restart.
     fn lacks_leader(&self, asker: NodeId) -> bool {
         let now = *self.leadership.borrow();
         let other = now.leader.filter(|leader| *leader != asker && *leader != self.me);

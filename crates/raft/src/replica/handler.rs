@@ -68,14 +68,15 @@ impl RequestHandler for Replica {
         &self,
         request: VoteRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
-        // Read our role before our last entry. If we report that we lead, the entry that we report
-        // must not date from before we became the leader.
+        // Read our role first and our last entry second. In the other order, we could report that
+        // we lead, together with a stale last entry from before we became the leader.
         let now = *self.leadership.borrow();
         let (last, supports) = (self.log.last().map(log_id), self.supports(&request));
         if request.leadership_transfer {
             // This is a failover pre-vote from `Replica::fail_over`. Respond without openraft,
-            // which may be blocked on the disk. Also say whether we are the leader: a replica that
-            // discarded a torn tail sends this request to learn the leader's last entry.
+            // which may be blocked on the disk. Also say whether we are the leader, because a
+            // replica that discarded an incomplete write uses this request to learn the leader's
+            // last entry.
             let leads =
                 (now.role == Role::Leader).then(|| Vote::new_committed(now.term.0, self.me));
             let response = VoteResponse::new(leads.unwrap_or(request.vote), last, supports);

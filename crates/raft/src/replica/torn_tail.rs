@@ -12,11 +12,13 @@
 //!
 //! - The start of term `T + 1`. A leader of a later term was elected without this replica's vote,
 //!   so it holds every committed entry.
-//! - The last entry of a leader of term `T` or later, for the same reason or because it sent them.
+//! - The last entry of a leader of term `T` or later. A later leader holds every committed entry as
+//!   above, and the leader of `T` sent the entries that this replica may have lost.
 //! - The highest last entry among all other voters, since one of them holds each committed entry.
 //!
-//! A voter may be gone permanently, so the wait is bounded. The timer runs only while the wait
-//! blocks an election: a majority responds, but none of it reaches the required position.
+//! A voter may be gone permanently, so the wait has a timeout. The timer runs only while the wait
+//! blocks an election: a majority of the voters responds, but none of their logs reaches the
+//! required position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,14 +41,14 @@ use crate::store::completion;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// How long a replica that discarded a torn tail may block an election while it waits for
-/// unreachable voters, in multiples of the maximum election timeout (36 s by default). It should
-/// cover the restart of a broker, and leave time to recover within a minute of a permanent loss.
+/// How long a replica that discarded an incomplete write may block an election while it waits for
+/// unreachable voters. The unit is the maximum election timeout, which gives 36 s by default. That
+/// allows for a broker restart, and still recovers from a permanent loss within a minute.
 const WAIT_ELECTION_TIMEOUTS: u32 = 8;
 
-/// The position that a candidate's log must reach to get the vote of a replica that discarded a
-/// torn tail in `term`, until the other voters have reported their logs. It is the start of the
-/// next term.
+/// Returns the start of the term after `term`. A replica that discarded an incomplete write in
+/// `term` votes only for logs that reach this position, until the other voters have reported their
+/// logs.
 pub(crate) const fn initial_requirement(term: Term) -> LogPosition {
     LogPosition { term: Term(term.0 + 1), index: LogIndex::ZERO }
 }
@@ -114,8 +116,11 @@ impl Replica {
                 let unreachable: Vec<u32> = silent.map(|voter| voter.broker.0).collect();
                 warn!(
                     group = %self.group, ?unreachable, waited = ?wait_max,
-                    "voting again without verifying a torn tail: if the tail was corrupted rather \
-                     than torn, acked records that only the unreachable brokers hold may be lost"
+                    "this replica discarded an incomplete write (a torn tail) at the end of its \
+                     log, and timed out waiting to compare its log with the unreachable brokers; \
+                     voting again without verifying a torn tail: if that write was in fact a \
+                     corrupted copy of acked records that only those brokers hold, the records \
+                     may be lost"
                 );
                 self.barrier.lower_requirement(None);
                 return Some(());

@@ -75,8 +75,8 @@ pub(crate) struct Applier {
 enum Current {
     /// The snapshot is the checkpoint file of the segment that starts at this index.
     Segment(LogIndex),
-    /// The snapshot came from the leader and is held in memory. Our log already had the last entry
-    /// that it covers, so the log was kept, and no local segment starts at the snapshot.
+    /// The snapshot came from the leader and is held in memory. No local segment starts at this
+    /// snapshot, because our log already had the snapshot's last entry and was therefore kept.
     Installed(Checkpoint),
 }
 
@@ -241,9 +241,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
         }
     }
 
-    /// Installs a checkpoint from the leader. If the log has the checkpoint's last entry, it keeps
-    /// its entries, which may count towards a quorum. Otherwise it is replaced by an empty log that
-    /// starts at the checkpoint.
+    /// Installs a checkpoint from the leader. If the local log has the checkpoint's last entry, the
+    /// log is kept, because its entries may count towards a quorum. Otherwise the log is replaced
+    /// by an empty one that starts at the checkpoint.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, start: Checkpoint) -> io::Result<()> {
         let Some(last) = meta.last_log_id.as_ref().map(position) else {
             return Err(io::Error::other("the snapshot does not say which log entries it covers"));
@@ -286,9 +286,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 }
 
-/// Reads the checkpoint at `wanted`, or the oldest one if that was purged. An error would stop
-/// openraft, so on corruption this waits for the scrubber to discard the checkpoint or quarantine
-/// the replica.
+/// Reads the checkpoint at `wanted`, or the oldest one if that was purged. If the checkpoint is
+/// corrupt, waits for the scrubber to discard it or quarantine the replica, because returning an
+/// error would stop openraft.
 async fn retained_start(
     store: &LogStore,
     wanted: Option<LogIndex>,

@@ -2,7 +2,7 @@
 //! real flusher.
 //!
 //! Ten of its 45 tests are omitted. Eight require a purge to remove single entries, but ours
-//! removes whole segments before a checkpoint. The log's own tests and its crash-state enumerator
+//! removes whole segments before a checkpoint. The log's own tests, including its crash tests,
 //! cover that. The other two use input that openraft never produces: a log without its first entry,
 //! and an entry applied after a gap.
 

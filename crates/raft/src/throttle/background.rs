@@ -26,15 +26,15 @@ const EXPECTED_FOR: Duration = Duration::from_secs(1);
 /// entries are read whole. Larger reads delay fsyncs.
 const READ_BYTES_MAX: usize = 512 * 1024;
 
-/// The longest pause between two throttled reads. If it is shorter, fewer concurrent readers are
-/// enough to saturate the disk. If it is longer, a consumer that lags slightly waits longer behind
-/// consumers that replay the log.
+/// The longest pause between two throttled reads. With a lower limit, it takes fewer concurrent
+/// readers to saturate the disk. With a higher one, a consumer that lags slightly waits longer
+/// behind consumers that replay the log.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// A throttled consumer skips a pause whenever the partition has grown by half of its last read, so
-/// that it can catch up. This is the maximum number of such skips that it can save up. With fewer,
-/// a partition that grows in bursts outruns the consumer. With more, a consumer that was idle can
-/// saturate the disk for a long time.
+/// The maximum number of pauses that a throttled consumer may skip in a row. So that it can catch
+/// up, it earns one skip each time the partition grows by half the size of its last read. With a
+/// lower limit, a partition that grows in bursts outruns the consumer. With a higher one, a
+/// consumer that was idle can saturate the disk for a long time.
 const FREED_READS_MAX: u64 = 32;
 
 /// Limits on a node's background work while it also serves small, latency-sensitive writes.
@@ -159,8 +159,9 @@ pub struct ReadPause(Option<Pause>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pause {
     until: Instant,
-    /// The pause ends early when the partition reaches this offset, having grown by half of what
-    /// was read. A lagging reader can therefore always read twice as fast as producers write.
+    /// The pause ends early when the partition reaches this offset, that is, once it has grown by
+    /// half as many records as were just read. A lagging reader can therefore always read twice as
+    /// fast as producers write.
     grown_to: Offset,
 }
 

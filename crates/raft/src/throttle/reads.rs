@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use super::Throttle;
 
-/// The per-second rate limit is split into at least this many disk reads, which caps the size of
-/// each. With fewer, larger reads, fsyncs wait longer behind them. With more, the pauses between
-/// reads are shorter than the timers' resolution.
+/// The bytes allowed per second are split into at least this many disk reads. With fewer, each read
+/// is larger and delays fsyncs for longer. With more, the pauses between reads are too short for
+/// the timers to measure.
 const READS_A_SECOND: u64 = 100;
 
 /// One partition's share of the node's rate limit for consumer reads from disk.

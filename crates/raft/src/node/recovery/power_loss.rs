@@ -33,8 +33,8 @@ const SEARCH_BYTES: usize = 1024 * 1024;
 /// The file that stores the operating system's boot id from the node's last run.
 const BOOT_FILE: &str = "node.boot";
 
-/// What the boot id file holds instead of a boot id after a clean shutdown that left nothing
-/// unsynced.
+/// The value that replaces the boot id in its file after a clean shutdown in which all logs were
+/// synced.
 const STOPPED: &[u8] = b"stopped";
 
 /// The open logs of replicas that are offline while they catch up. Peers may query and read them.
@@ -48,9 +48,9 @@ impl CatchUpLogs {
 }
 
 impl Node {
-    /// Detects whether the machine has rebooted since the node last ran without a clean shutdown.
-    /// If so, marks the logs that ack before fsync, so that they must catch up before they open.
-    /// Call this before opening any Raft group.
+    /// Detects a possible power loss: the node's last run ended without a clean shutdown, and the
+    /// machine has rebooted since. If so, marks the logs that ack before fsync, so that they must
+    /// catch up before they open. Call this before opening any Raft group.
     pub(in crate::node) async fn detect_power_loss(&self) -> Result<(), Error> {
         let (env, boot) = (self.log_env(), self.shared.env.boot.clone());
         let path = self.shared.config.data_dir.join(BOOT_FILE);
@@ -83,7 +83,8 @@ impl Node {
             0 => {}
             groups => warn!(
                 groups,
-                "unclean reboot detected: replicas that ack before fsync must catch up"
+                "the machine rebooted without a clean broker shutdown: replicas that ack before \
+                 fsync may have lost records, and stay offline until they have caught up"
             ),
         }
         Ok(())

@@ -123,7 +123,7 @@ impl Node {
         Err(RepairError::NoHelp(problem))
     }
 
-    /// Also connects to unknown nodes that have called this one, until the next
+    /// Connects to the unregistered nodes that have called this one, until the next
     /// [`Node::set_addresses`]. While its metadata log is corrupt, this node has no other way to
     /// learn of newer brokers, and one of them may be the leader.
     pub fn connect_to_callers(&self) {
@@ -150,7 +150,7 @@ impl Node {
         })?;
         let votes = &self.shared.votes;
         let held = votes.get(group).and_then(|record| record.vote);
-        // Keep our stored vote if the leader's may not replace it. Write it even then, because an
+        // If our stored vote supersedes the leader's, keep ours. Write it again anyway, because an
         // earlier repair attempt may have failed to sync it.
         let vote = held.filter(|held| !vote.may_replace(held)).unwrap_or(vote);
         let (done, saved) = completion::channel();
@@ -361,7 +361,7 @@ impl Shared {
             }
             if mending.wanted() == wanted {
                 return Err(RepairError::NoHelp(format!(
-                    "node {voter} lacks entry {}",
+                    "the replica on node {voter} does not have log entry {}",
                     wanted.start
                 )));
             }

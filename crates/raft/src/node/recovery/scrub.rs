@@ -33,9 +33,8 @@ const IDLE: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// The maximum number of segments that readers have reported as corrupt and that wait to be
-/// checked. Further reports are dropped, and the scrubber's next periodic pass finds the
-/// corruption.
+/// The maximum number of corruption reports from readers that may wait to be checked. Further
+/// reports are dropped, and the scrubber's next periodic pass finds the corruption.
 const SUSPECTS_MAX: usize = 64;
 
 /// The maximum number of replicas that wait to be quarantined.
@@ -71,9 +70,9 @@ pub struct ScrubReport {
     pub left: Vec<String>,
 }
 
-/// A request to quarantine and repair a corrupt replica. The metadata replica is an exception,
-/// because the node cannot run without it: it is repaired online once its Raft group appends
-/// another entry.
+/// A request to quarantine and repair a corrupt replica. The metadata replica is never quarantined,
+/// because the node cannot run without it. It is repaired online instead, once its Raft group
+/// appends another entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuarantineRequest {
@@ -375,9 +374,9 @@ impl Shared {
             DamagedFile::Entries | DamagedFile::FirstStart if self.is_alone(group) => {
                 Err(format!("{reason}; there is no other replica to repair it from"))
             }
-            // The metadata replica cannot go offline, so roll its active segment. Corrupt entries
-            // can then be repaired online, and a corrupt checkpoint is deleted once the next
-            // segment has one.
+            // The metadata replica cannot go offline for a repair, so roll its active segment
+            // instead. Corrupt entries in a closed segment can be repaired online. A corrupt
+            // checkpoint is deleted once the next segment has its own.
             DamagedFile::Entries | DamagedFile::FirstStart if group == RaftGroupId::METADATA => {
                 if is_last {
                     log.close_last();

@@ -78,9 +78,11 @@ impl Node {
         self.shared.replica(group).is_some_and(|replica| replica.has_majority(lost))
     }
 
-    /// Asks `node` for the status of its replicas of `groups`. If `fence` is set, `node` also cuts
-    /// off the `lost` nodes permanently, and for that duration allows no unsafe recovery other than
-    /// this node's (the recovery lock). A zero duration releases the lock.
+    /// Asks `node` for the status of its replicas of `groups`.
+    ///
+    /// If `fence` holds a duration, `node` also cuts off the `lost` nodes permanently, and grants
+    /// this node its recovery lock for that long. The lock keeps other nodes from running an unsafe
+    /// recovery. A zero duration releases it.
     ///
     /// # Errors
     /// `node` does not respond, can still reach one of `lost`, or has granted the lock to another

@@ -74,9 +74,8 @@ pub(crate) struct SequencerTask {
     open: Open,
     in_flight: FuturesUnordered<Settled>,
     bytes_in_flight: usize,
-    /// The callers that wait for each accepted batch, keyed by the id (ticket) that the sequencer
-    /// gave the batch. The flag marks a producer's retry, which waits under the same id as the
-    /// original.
+    /// The callers that wait for each accepted batch, keyed by the id that the sequencer gave the
+    /// batch. A producer's retry waits under the same id as the original, with the `bool` set.
     waiting: BTreeMap<u64, SmallVec<[(Reply, bool); 1]>>,
 }
 

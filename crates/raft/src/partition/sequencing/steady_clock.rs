@@ -11,8 +11,9 @@ use tokio::time::Instant;
 /// milliseconds, that counts as a new jump. A smaller gain is treated as drift.
 const JUMP_MS_MIN: i64 = 1_000;
 
-/// Follows the wall clock, but accepts a forward jump only after it has lasted for the minimum
-/// producer retention time. Producers that were idle before the jump may be expired by then.
+/// Follows the wall clock, but ignores a forward jump until it has lasted for the minimum time that
+/// an idle producer's state is kept. By then, it is safe to expire the producers that have been
+/// idle since before the jump.
 #[derive(Debug, Default)]
 pub(super) struct SteadyClock {
     /// The wall-clock reading from which the expected time is extrapolated. Every new reading is

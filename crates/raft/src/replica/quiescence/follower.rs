@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use super::{Phase, Quiescence};
 
 impl Quiescence {
-    /// Quiesces this follower, or keeps it quiesced, because a coalesced heartbeat from `leader`
-    /// named its Raft group as idle in `term`. `list` is the id that later heartbeats send in place
-    /// of that list of Raft groups. `may` checks that an awake replica has the leader's whole log.
-    /// Returns `false` if the replica declines.
+    /// Stops this follower's timers, or keeps them stopped, because a heartbeat from `leader`
+    /// listed its Raft group as idle in `term`. `list` is the id of that list, which later
+    /// heartbeats repeat. An awake follower agrees only if `may` confirms that it has the leader's
+    /// whole log. Returns `false` if the follower declines.
     pub(crate) fn follow(
         &self,
         leader: NodeId,

@@ -148,10 +148,9 @@ impl Replica {
             }))
     }
 
-    /// Asks the members to quiesce if this leader has been idle for `after` and all of them are in
-    /// `able`, the peers that support coalesced heartbeats. If this replica is a leader that is
-    /// quiesced or has asked to be, returns what the next coalesced heartbeat should say about its
-    /// Raft group.
+    /// Asks the members to quiesce if this leader has been idle for `after` and every member
+    /// supports coalesced heartbeats. `able` holds the peers that do. On a leader that is quiesced
+    /// or has asked to be, returns the state to send in the next coalesced heartbeat.
     pub(crate) fn poll_quiescence(
         &self,
         after: Option<QuiesceAfter>,

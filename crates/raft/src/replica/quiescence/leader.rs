@@ -32,8 +32,8 @@ pub(crate) struct IdleLeader {
 }
 
 impl IdleLeader {
-    /// Returns the latest time by which a quorum is known to have still followed this leader, based
-    /// on the voters' responses to coalesced heartbeats. `None` if too few voters have responded.
+    /// Returns the last time at which a quorum still followed this leader, judging by the voters'
+    /// responses to coalesced heartbeats. Returns `None` if too few voters have responded.
     pub(super) fn confirmed(&self, heartbeats: &HeartbeatTracker, now: Instant) -> Option<Instant> {
         // `voters` excludes the leader, which counts towards the majority itself, so half of them
         // (rounded up) are enough.

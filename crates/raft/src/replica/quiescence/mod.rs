@@ -178,8 +178,8 @@ impl Quiescence {
         })
     }
 
-    /// Records that a leader that has left quiescence is done contacting its quorum to renew its
-    /// lease, without which openraft rejects writes.
+    /// Records that this leader, after waking from idle, has finished renewing its lease with a
+    /// quorum. openraft rejects writes without that lease.
     pub(crate) fn mark_lease_renewed(&self) {
         self.phase.send_if_modified(|phase| {
             if let Phase::Awake { lease_renewed, .. } = phase {
@@ -189,9 +189,9 @@ impl Quiescence {
         });
     }
 
-    /// If this replica is a leader that is quiesced or has asked to be, returns what the next
-    /// coalesced heartbeat should say about its Raft group. Wakes a leader whose members have not
-    /// responded in time, and a follower whose leader has been silent for too long.
+    /// On a leader that is quiesced or has asked to be, returns the state to send in the next
+    /// coalesced heartbeat. Also wakes a leader whose members have not responded in time, or a
+    /// follower whose leader has been silent for too long.
     pub(crate) fn poll(&self) -> Option<IdleLeader> {
         let now = Instant::now();
         let (state, timed_out) = match &*self.phase.borrow() {

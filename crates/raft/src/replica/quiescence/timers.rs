@@ -1,5 +1,5 @@
-//! Pauses the election and heartbeat timers of a replica that is not quiesced (idle), while it is
-//! receiving messages from its leader or waiting for the disk.
+//! Pauses an active replica's election and heartbeat timers while it hears from its leader or waits
+//! for the disk.
 
 use std::sync::atomic::Ordering;
 
