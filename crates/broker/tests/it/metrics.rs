@@ -227,3 +227,16 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     cluster.until(leader, is_alone).await;
     cluster.stop_all().await;
 }
+
+/// The last broker cannot win a pre-vote, so its term and its known leaders never change.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_of_a_dead_leader_count_as_leaderless() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.create_topic(1, "orders", 3, 3).await;
+    cluster.until(1, |page| page.sum("tidelog_partitions_leaderless") == 0.0).await;
+    let brokers = [2, 3].map(|id| cluster.seat(id).broker.take().unwrap());
+    futures_util::future::join_all(brokers.map(tidelog_broker::Broker::abandon)).await;
+    let is_offline =
+        |page: &Page| page.sum("tidelog_partitions_leaderless") == page.sum("tidelog_replicas");
+    cluster.until(1, is_offline).await;
+}

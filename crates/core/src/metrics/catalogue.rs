@@ -80,7 +80,7 @@ families! {
         REPLICAS_OUT: Gauge "tidelog_replicas_out" [], "Replicas that are offline because of corruption or a disk failure.";
         PARTITIONS_LED: Gauge "tidelog_partitions_led" [], "Partitions and group coordinators that this broker leads and serves.";
         UNDER_REPLICATED: Gauge "tidelog_partitions_under_replicated" [], "Partitions led by this broker that have an unreachable or lagging replica.";
-        LEADERLESS: Gauge "tidelog_partitions_leaderless" [], "Replicas on this broker that know of no leader, or that lead without a quorum. Their partitions cannot be written or read.";
+        LEADERLESS: Gauge "tidelog_partitions_leaderless" [], "Replicas on this broker that know of no live leader, or that lead without a quorum. Their partitions cannot be written or read.";
         LOG_BYTES: Gauge "tidelog_log_bytes" [], "Bytes of all replicas on disk.";
         UNSHOWN: Gauge "tidelog_replicas_unshown" [], "Replicas omitted from the per-partition metrics because the broker hosts more replicas than it reports on (docs/limits.md).";
         PARTITION_HIGH_WATERMARK: Gauge "tidelog_partition_high_watermark" ["topic", "partition"], "The offset after the last committed record, reported by the leader. Its rate of increase is the number of records produced per second.";

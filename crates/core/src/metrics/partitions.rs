@@ -1,7 +1,7 @@
 //! Metrics of the hosted replicas: totals, and per-partition values up to a limit.
 
 use tidelog_raft::{Progress, Role};
-use tidelog_types::Term;
+use tidelog_types::{NodeId, Term};
 
 use super::catalogue as m;
 use super::page::Page;
@@ -25,7 +25,7 @@ struct Row {
 
 pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
     let replicas = cluster.hosted.all();
-    let (machine, live) = (cluster.machine(), cluster.live_brokers());
+    let (machine, live, dead) = (cluster.machine(), cluster.live_brokers(), cluster.dead_brokers());
     let (mut led, mut out, mut leaderless, mut under, mut bytes) = (0, 0, 0, 0, 0);
     let (mut rows, mut unshown) = (Vec::new(), 0);
     for (n, replica) in replicas.iter().enumerate() {
@@ -37,7 +37,9 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
         // A leader that loses its quorum does not step down, but it stops serving. Count it as
         // leaderless.
         let serves = leads.filter(|now| now.ready);
-        let has_no_leader = now.is_some_and(|now| now.leader.is_none());
+        // Without a quorum, a follower starts no new term and so keeps its dead leader.
+        let is_dead = |leader: NodeId| dead.contains(&leader.broker);
+        let has_no_leader = now.is_some_and(|now| now.leader.is_none_or(is_dead));
         leaderless += u64::from(has_no_leader || leads.is_some() && serves.is_none());
         out += u64::from(replica.is_out_of_service());
         let log_bytes = replica.log_bytes();
