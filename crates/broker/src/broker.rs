@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::auth::{AllowAll, Authorizer};
 use tidelog_core::config::{Config, HostPort, Settings};
 use tidelog_core::{
@@ -202,7 +202,7 @@ impl Broker {
         // Transfer leadership while streams are still open, so that their responses can redirect
         // clients to the new leaders.
         self.core.shut_down(within - within / STREAMS_SHARE).await;
-        self.end_tasks();
+        self.end_tasks().await;
         let calls_deadline = deadline.min(Instant::now() + within / STREAMS_SHARE);
         let closed = async {
             // Wait for all listener tasks except the HTTP one, which never ends by itself and is
@@ -224,15 +224,24 @@ impl Broker {
     /// Stops without notifying the other brokers, like a crash. For tests.
     #[doc(hidden)]
     pub async fn abandon(mut self) {
-        self.end_tasks();
+        let ended = self.end_tasks();
         self.listeners.shutdown().await;
-        self.core.abandon().await;
+        ended.await;
     }
 
-    /// Ends the clients' streams and aborts the background tasks.
-    fn end_tasks(&self) {
+    /// Ends the clients' streams and aborts the background tasks. The returned future stops the
+    /// Raft node if it is still running, as it is when the broker has not finished starting.
+    fn end_tasks(&self) -> impl Future<Output = ()> + Send + use<> {
         self.core.end_streams();
-        self.take_main_task().inspect(JoinHandle::abort);
+        let main_task = self.take_main_task().inspect(JoinHandle::abort);
+        let core = Arc::clone(&self.core);
+        async move {
+            // Wait for the task first, because it may be about to open the Raft node.
+            if let Some(main_task) = main_task {
+                drop(main_task.await);
+            }
+            core.abandon().await;
+        }
     }
 
     fn take_main_task(&self) -> Option<JoinHandle<Result<(), RunError>>> {
@@ -242,10 +251,10 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        self.end_tasks();
+        let ended = self.end_tasks();
         // This does nothing if `stop` has already shut the node down.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(self.core.shut_down(DROP_SHUTDOWN_TIMEOUT));
+            runtime.spawn(self.core.shut_down(DROP_SHUTDOWN_TIMEOUT).then(|()| ended));
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The state that all parts of a broker share.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_proto::v1::Error;
-use tidelog_raft::RaftServer;
+use tidelog_raft::{Node, RaftServer};
 use tidelog_types::ErrorCode;
 use tokio::sync::{Semaphore, watch};
 
@@ -34,6 +34,9 @@ pub struct Core {
     /// The Raft service for other brokers. It serves only the handshake until this broker's Raft
     /// node has started, and all Raft traffic after that.
     pub(crate) raft: watch::Sender<RaftServer>,
+    /// The Raft node. It runs before the broker is [`Phase::Running`], and must be stopped even if
+    /// the broker never gets there.
+    pub(crate) node: OnceLock<Node>,
     pub(crate) counters: Counters,
     kafka_counters: KafkaCounters,
     /// The sessions of consumer group members.
@@ -92,6 +95,7 @@ impl Core {
             authorizer,
             raft: watch::Sender::new(RaftServer::unformed(Arc::clone(&handshake) as _)),
             handshake,
+            node: OnceLock::new(),
             counters: Counters::default(),
             kafka_counters: KafkaCounters::default(),
             sessions: Sessions::default(),
@@ -207,6 +211,7 @@ impl Core {
     }
 
     /// Reports the broker as not ready, transfers leadership within `timeout`, and stops Raft.
+    /// If the broker is still starting, Raft keeps running until [`Core::abandon`].
     #[inline(never)]
     pub fn shut_down(&self, timeout: Duration) -> BoxFuture<'static, ()> {
         self.stop_requested.store(true, Ordering::Relaxed);
@@ -218,12 +223,13 @@ impl Core {
         })
     }
 
-    /// Stops Raft without notifying the other brokers, like a crash.
+    /// Stops Raft without notifying the other brokers, like a crash. Does nothing if Raft has
+    /// already stopped.
     #[inline(never)]
     pub fn abandon(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            if let Some(cluster) = self.running() {
-                cluster.node.abandon().await;
+            if let Some(node) = self.node.get() {
+                node.abandon().await;
             }
         })
     }

@@ -137,6 +137,19 @@ impl Cluster {
         futures_util::future::join_all(stops).await;
     }
 
+    /// Stops a broker like a crash, without a leadership transfer.
+    pub(crate) async fn kill(&mut self, id: u32) {
+        self.seat(id).broker.take().unwrap().abandon().await;
+    }
+
+    /// Listens on the internal port of the stopped broker `id`, and fails if a Raft node connects.
+    pub(crate) async fn expect_no_connection_to(&mut self, id: u32) {
+        let address = self.seat(id).config.listener.internal.bind.to_string();
+        let listener = TcpListener::bind(address).await.unwrap();
+        let accepted = tokio::time::timeout(Duration::from_secs(2), listener.accept()).await;
+        assert!(accepted.is_err(), "a Raft node is still running");
+    }
+
     /// Waits until every started broker is ready.
     pub(crate) async fn ready(&self) {
         for seat in &self.seats {

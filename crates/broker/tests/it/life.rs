@@ -265,3 +265,16 @@ async fn health_tells_a_missing_broker_from_a_missing_quorum() {
     expect(HealthStatus::Unavailable).await;
     cluster.stop_all().await;
 }
+
+/// A Raft node that outlived its broker would share its id and its files with the next one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_is_stopped_during_startup_leaves_no_raft_node_running() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.stop_all().await;
+    for (round, millis) in [0, 1, 2, 3, 5, 8, 13, 21, 34, 55].into_iter().enumerate() {
+        cluster.start_broker(3).await;
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        if round % 2 == 0 { cluster.stop(3).await } else { cluster.kill(3).await }
+    }
+    cluster.expect_no_connection_to(1).await;
+}

@@ -162,6 +162,15 @@ async fn a_broker_that_went_back_behind_the_level_is_refused_and_serves_nothing(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_rejects_its_own_metadata_stops_its_raft_node() {
+    let mut cluster = formed([(1, 2), (1, 2), (1, 2)]).await;
+    cluster.stop_all().await;
+    start(&mut cluster, 3, (1, 1)).await;
+    reason(cluster.seat(3).broker.as_ref().unwrap()).await;
+    cluster.expect_no_connection_to(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_does_not_support_the_level_cannot_join() {
     let mut cluster = formed([(1, 2), (1, 2), (1, 2)]).await;
     let (ports, data) = (free_ports(3).await, tempfile::tempdir().unwrap());

@@ -58,7 +58,14 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     let internal = advertised.iter().find(|(name, _)| *name == Endpoint::Internal);
     let internal = internal.map(|(_, address)| address.to_string());
     let node = NodeConfig { address: internal, ..node_config(&core.config, &identity) };
-    let cluster = open_cluster(&core, &identity, node, initialize).await?;
+    let cluster = match open_cluster(&core, &identity, node, initialize).await {
+        Ok(cluster) => cluster,
+        Err(err) => {
+            // Stop the Raft node, or it would keep voting and could become the metadata leader.
+            core.abandon().await;
+            return Err(err);
+        }
+    };
     core.phase.send_replace(Phase::Running(Arc::clone(&cluster)));
 
     let mut tasks = JoinSet::new();
@@ -123,7 +130,6 @@ async fn never_fails(task: impl Future<Output = ()>) -> Result<(), String> {
 async fn open_cluster(
     core: &Arc<Core>,
     identity: &Identity,
-
     node: NodeConfig,
     initialize: Option<BTreeSet<NodeId>>,
 ) -> Result<Arc<Cluster>, RunError> {
@@ -136,6 +142,7 @@ async fn open_cluster(
         }
         _ => failed(&err),
     })?;
+    core.node.set(node.clone()).expect("a broker runs once");
     let first = if config.seeds.is_empty() {
         let initial = config.initial_brokers.iter().map(|one| one.address.to_string());
         formation::initial_nodes(config).into_iter().zip(initial).collect()

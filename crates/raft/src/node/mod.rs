@@ -27,7 +27,7 @@ pub(crate) mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
@@ -92,6 +92,8 @@ struct Shared {
     /// One lock per Raft group, so that opening, closing and deleting its replica never overlap.
     replica_locks: ReplicaLocks,
     log_creator: Arc<LogCreator>,
+    /// Whether the node has begun to stop.
+    is_closing: AtomicBool,
     stopped: watch::Sender<bool>,
     /// The state of the disk.
     space: watch::Sender<DiskSpace>,
@@ -183,6 +185,7 @@ impl Node {
             groups: RwLock::new(BTreeMap::new()),
             replica_locks: ReplicaLocks::default(),
             log_creator: Arc::default(),
+            is_closing: AtomicBool::new(false),
             stopped: watch::Sender::new(false),
             space: watch::Sender::new(DiskSpace::default()),
             free: watch::Sender::default(),
@@ -190,21 +193,21 @@ impl Node {
             clock_was_skewed: AtomicBool::new(false),
             tasks: Mutex::new(JoinSet::new()),
         });
-        {
-            let mut tasks = shared.tasks.locked();
-            tasks.spawn(failover::follow_deaths(Arc::clone(&shared), died));
-            tasks.spawn(failover::follow_returns(Arc::clone(&shared)));
-            tasks.spawn(maintenance::clean(Arc::clone(&shared)));
-            tasks.spawn(recycling::delete_when_low(Arc::clone(&shared)));
-            tasks.spawn(heartbeats::send_heartbeats(Arc::clone(&shared)));
-            tasks.spawn(compaction::compact(Arc::clone(&shared)));
-            tasks.spawn(maintenance::save_votes(Arc::clone(&shared)));
-            tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)));
-            tasks.spawn(scrub::scrub(Arc::clone(&shared), suspects));
-            tasks.spawn(disk_monitor::monitor_disk(Arc::clone(&shared)));
-        }
-        let node = Self { shared };
+        let node = Self { shared: Arc::clone(&shared) };
         node.detect_power_loss().await?;
+        // Start the tasks last. They keep the node alive, so they would run forever if this function
+        // then failed or was cancelled.
+        let mut tasks = shared.tasks.locked();
+        tasks.spawn(failover::follow_deaths(Arc::clone(&shared), died));
+        tasks.spawn(failover::follow_returns(Arc::clone(&shared)));
+        tasks.spawn(maintenance::clean(Arc::clone(&shared)));
+        tasks.spawn(recycling::delete_when_low(Arc::clone(&shared)));
+        tasks.spawn(heartbeats::send_heartbeats(Arc::clone(&shared)));
+        tasks.spawn(compaction::compact(Arc::clone(&shared)));
+        tasks.spawn(maintenance::save_votes(Arc::clone(&shared)));
+        tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)));
+        tasks.spawn(scrub::scrub(Arc::clone(&shared), suspects));
+        tasks.spawn(disk_monitor::monitor_disk(Arc::clone(&shared)));
         Ok(node)
     }
 
@@ -264,7 +267,10 @@ impl Node {
     /// Transfers all leaderships and stops the replicas, waiting at most `within`. Then stops the
     /// node's tasks.
     pub async fn shutdown(&self, within: Duration) {
-        let replicas = self.shared.replicas();
+        if *self.shared.stopped.borrow() {
+            return;
+        }
+        let replicas = self.close_to_new_replicas();
         let live = self.live();
         let orderly = async {
             join_all(replicas.iter().map(|replica| replica.hand_over(&live))).await;
@@ -282,7 +288,14 @@ impl Node {
             self.record_clean_shutdown(logs).await;
         } else {
             warn!("shutdown timed out before all leaderships were transferred");
+            tokio::spawn(join_all(replicas.iter().map(|replica| replica.stop())));
         }
+    }
+
+    /// Returns the open replicas. A replica that opens after this call is stopped at once.
+    fn close_to_new_replicas(&self) -> Vec<Arc<Replica>> {
+        self.shared.is_closing.store(true, Ordering::SeqCst);
+        self.shared.replicas()
     }
 
     fn stop_tasks(&self) {
@@ -292,10 +305,10 @@ impl Node {
         self.shared.groups.write_locked().clear();
     }
 
-    /// Stops without notifying the peers, as in a crash. For tests.
+    /// Stops without notifying the peers, as in a crash.
     #[doc(hidden)]
     pub async fn abandon(&self) {
-        let replicas = self.shared.replicas();
+        let replicas = self.close_to_new_replicas();
         self.stop_tasks();
         join_all(replicas.iter().map(|replica| replica.stop())).await;
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, RwLock};
 
 use futures_util::future::BoxFuture;
@@ -264,7 +265,14 @@ impl Node {
     /// Registers a replica so that peers can reach it, and starts an election if needed.
     fn host(&self, replica: &Replica, kind: Kind, bootstrap: Bootstrap) {
         let hosted = Hosted { replica: Arc::new(replica.clone()), kind };
-        let previous = self.shared.groups.write_locked().insert(replica.group, Arc::new(hosted));
+        let mut groups = self.shared.groups.write_locked();
+        if self.shared.is_closing.load(Ordering::SeqCst) {
+            // The node has already listed the replicas to stop, so this one would outlive it.
+            tokio::spawn(replica.stop());
+            return;
+        }
+        let previous = groups.insert(replica.group, Arc::new(hosted));
+        drop(groups);
         debug_assert!(previous.is_none(), "the replica of {} is open twice", replica.group);
         // Pause the election and heartbeat timers while the Raft group is being created. A leader
         // is usually elected long before they would fire.
