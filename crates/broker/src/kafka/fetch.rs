@@ -7,10 +7,8 @@
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, select_all};
-use tidelog_core::{BrokerAddress, Error, Reader, Reservation, limits};
-use tidelog_kafka::messages::fetch::{
-    FetchTopic, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
-};
+use tidelog_core::{Error, Reader, Reservation, limits};
+use tidelog_kafka::messages::fetch::{FetchTopic, FetchableTopicResponse, PartitionData};
 use tidelog_kafka::messages::{FetchRequest, FetchResponse};
 use tidelog_kafka::{Records, code};
 use tidelog_types::batch::SharedBatch;
@@ -163,13 +161,7 @@ fn respond(cx: &Context, topics: Vec<FetchTopic>, slots: Vec<Slot>) -> FetchResp
         let partitions = slots.map(|slot| partition_data(cx, slot, &mut redirects)).collect();
         responses.push(FetchableTopicResponse { topic, topic_id, partitions });
     }
-    let endpoint = |BrokerAddress { id, address, rack, .. }| NodeEndpoint {
-        node_id: id.0 as i32,
-        host: address.host,
-        port: address.port.into(),
-        rack,
-    };
-    let node_endpoints = redirects.brokers(&cx.session).map(endpoint).collect();
+    let node_endpoints = redirects.endpoints(&cx.session);
     FetchResponse { responses, node_endpoints, ..Default::default() }
 }
 
@@ -178,7 +170,7 @@ fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> Partit
         Ok(reader) => reader,
         Err(error) => {
             let error = cx.session.fetch_failed(error);
-            let (leader_id, leader_epoch) = redirects.leader(&error);
+            let current_leader = redirects.leader(&error);
             let error_code = match errors::read_code(&error) {
                 // Clients that send a `Fetch` version below 6 do not know `KAFKA_STORAGE_ERROR`.
                 code::KAFKA_STORAGE_ERROR if cx.version < 6 => code::NOT_LEADER_OR_FOLLOWER,
@@ -188,7 +180,7 @@ fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> Partit
                 partition_index: slot.index,
                 error_code,
                 high_watermark: -1,
-                current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
+                current_leader,
                 ..Default::default()
             };
         }

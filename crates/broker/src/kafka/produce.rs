@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
-use tidelog_core::{Ack, Appender, BrokerAddress, Error, Session, limits};
+use tidelog_core::{Ack, Appender, Error, Session, limits};
 use tidelog_kafka::messages::produce::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceData,
-    TopicProduceResponse,
+    PartitionProduceResponse, TopicProduceData, TopicProduceResponse,
 };
 use tidelog_kafka::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
@@ -164,13 +163,7 @@ async fn respond(
         }
         responses.push(TopicProduceResponse { name, topic_id: id, partition_responses });
     }
-    let endpoint = |BrokerAddress { id, address, rack, .. }| NodeEndpoint {
-        node_id: id.0 as i32,
-        host: address.host,
-        port: address.port.into(),
-        rack,
-    };
-    let node_endpoints = redirects.brokers(&cx.session).map(endpoint).collect();
+    let node_endpoints = redirects.endpoints(&cx.session);
     ProduceResponse { responses, node_endpoints, ..Default::default() }
 }
 
@@ -212,10 +205,10 @@ fn acked(index: i32, ack: &Ack) -> PartitionProduceResponse {
 }
 
 fn failed(index: i32, error: &Error, redirects: &mut Redirects) -> PartitionProduceResponse {
-    let (leader_id, leader_epoch) = redirects.leader(error);
+    let current_leader = redirects.leader(error);
     PartitionProduceResponse {
         error_message: Some(error.message.clone()),
-        current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
+        current_leader,
         ..rejected(index, errors::partition_code(error))
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use tidelog_core::{BrokerAddress, Error, Session};
+use tidelog_kafka::messages::produce::{LeaderIdAndEpoch, NodeEndpoint};
 
 /// Collects the ids of the partition leaders that one response redirects the client to.
 #[derive(Debug, Default)]
@@ -12,20 +13,24 @@ pub(super) struct Redirects(BTreeSet<u32>);
 impl Redirects {
     /// Returns the broker id and leader epoch from the leader hint in `error`, and remembers the
     /// broker. Returns -1 for both if there is no hint or it has no address.
-    pub(super) fn leader(&mut self, error: &Error) -> (i32, i32) {
+    pub(super) fn leader(&mut self, error: &Error) -> LeaderIdAndEpoch {
         let Some(hint) = error.leader.as_ref().filter(|hint| !hint.address.is_empty()) else {
-            return (-1, -1);
+            return LeaderIdAndEpoch::default();
         };
         self.0.insert(hint.broker_id);
-        (hint.broker_id as i32, hint.leader_epoch)
+        LeaderIdAndEpoch { leader_id: hint.broker_id as i32, leader_epoch: hint.leader_epoch }
     }
 
     /// Returns the addresses of the leaders collected so far, to be listed in the response.
-    pub(super) fn brokers(self, session: &Session) -> impl Iterator<Item = BrokerAddress> + use<> {
+    pub(super) fn endpoints(self, session: &Session) -> Vec<NodeEndpoint> {
         let brokers = (!self.0.is_empty()).then(|| session.brokers().ok()).flatten();
-        brokers
-            .into_iter()
-            .flat_map(|brokers| brokers.all)
-            .filter(move |it| self.0.contains(&it.id.0))
+        let endpoint = |BrokerAddress { id, address, rack, .. }| NodeEndpoint {
+            node_id: id.0 as i32,
+            host: address.host,
+            port: address.port.into(),
+            rack,
+        };
+        let brokers = brokers.into_iter().flat_map(|brokers| brokers.all);
+        brokers.filter(|broker| self.0.contains(&broker.id.0)).map(endpoint).collect()
     }
 }

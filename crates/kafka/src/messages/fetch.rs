@@ -1,5 +1,6 @@
 //! `Fetch`, versions 4 to 16.
 
+use super::produce::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::schema::structs;
 use crate::{Records, Uuid};
 
@@ -57,18 +58,8 @@ structs! {
         preferred_read_replica: i32 [11..] = -1,
         records: Records,
     }
-    LeaderIdAndEpoch {
-        leader_id: i32 = -1,
-        leader_epoch: i32 = -1,
-    }
     AbortedTransaction {
         producer_id: i64,
         first_offset: i64,
-    }
-    NodeEndpoint {
-        node_id: i32,
-        host: String,
-        port: i32,
-        rack: Option<String>,
     }
 }
