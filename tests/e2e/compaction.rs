@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::command::{run, run_with};
-use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, leader, rounds, until};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, leader, rounds, until};
 
 /// The number of keys that are repeatedly overwritten.
 const KEYS: u64 = 60;
@@ -74,7 +74,7 @@ impl Writers {
     async fn end(self) -> Known {
         self.over.store(true, Ordering::Relaxed);
         for task in self.tasks {
-            timeout(PATIENCE, task).await.expect("every record is acked").unwrap();
+            timeout(WAIT_MAX, task).await.expect("every record is acked").unwrap();
         }
         Arc::try_unwrap(self.known).unwrap().into_inner().unwrap()
     }
@@ -125,7 +125,7 @@ async fn read(client: &Client, partition: u32) -> Vec<Seen> {
     let mut reader = reader.build().await.unwrap();
     let mut all: Vec<Seen> = Vec::new();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-    while let Some(record) = timeout(PATIENCE, reader.recv()).await.expect("it ends").unwrap() {
+    while let Some(record) = timeout(WAIT_MAX, reader.recv()).await.expect("it ends").unwrap() {
         let offset = record.offset.0;
         assert!(all.last().is_none_or(|last| last.0 < offset), "offset {offset} out of order");
         let (key, value) = (record.key.as_deref().map(text), record.value.as_deref().map(text));

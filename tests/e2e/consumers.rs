@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::command::tidelog;
-use crate::stage::{PATIENCE, POLL, Stage, until, within};
+use crate::stage::{POLL, Stage, WAIT_MAX, until, within};
 
 const GROUP: &str = "billing";
 const TOPIC: &str = "bills";
@@ -74,7 +74,7 @@ async fn topic(client: &Client, partitions: u32) {
 
 /// Waits until the group is stable with `members` members and all partitions assigned.
 async fn settled(client: &Client, members: usize, partitions: u32) -> GroupDescription {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         let group = client.admin().describe_group(GROUP).await;
         match group {
@@ -123,7 +123,7 @@ async fn rolling_restart_moves_no_partition_and_shows_no_error() {
     let mut pauses = Vec::new();
     for id in 1..=3 {
         let stopping = clock.elapsed();
-        stage.cluster.broker_mut(id).stop(PATIENCE).await.unwrap();
+        stage.cluster.broker_mut(id).stop(WAIT_MAX).await.unwrap();
         let stopped = clock.elapsed();
         until("every consumer goes on", async || members.iter().all(|m| m.newest() > stopped))
             .await;
@@ -256,7 +256,7 @@ async fn a_group_catches_up_about_as_fast_as_a_reader() {
     for round in 0..3 {
         let reader = client.reader().topic(TOPIC, Position::Earliest).until(Until::End);
         let (begun, mut reader, mut read) = (Instant::now(), reader.build().await.unwrap(), 0);
-        while let Some(records) = reader.recv_batch(1_000, PATIENCE).await.unwrap() {
+        while let Some(records) = reader.recv_batch(1_000, WAIT_MAX).await.unwrap() {
             read += records.len();
         }
         let by_reader = begun.elapsed();
@@ -267,7 +267,7 @@ async fn a_group_catches_up_about_as_fast_as_a_reader() {
         let (begun, mut consumer) = (Instant::now(), consumer.build().await.unwrap());
         let mut seen = 0;
         while seen < RECORDS {
-            let records = consumer.recv_batch(1_000, PATIENCE).await.unwrap().unwrap();
+            let records = consumer.recv_batch(1_000, WAIT_MAX).await.unwrap().unwrap();
             records.iter().for_each(|record| consumer.mark(record));
             seen += records.len();
         }
@@ -278,5 +278,5 @@ async fn a_group_catches_up_about_as_fast_as_a_reader() {
         println!("reader {by_reader:?}, group {by_group:?} from joining on");
     }
     println!("a group is {ratios:.2?} times as fast as a reader");
-    stage.cluster.stop_all(PATIENCE).await.unwrap();
+    stage.cluster.stop_all(WAIT_MAX).await.unwrap();
 }

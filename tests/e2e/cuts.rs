@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::command::run;
 use crate::network::{CLIENTS, Network};
-use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on, leader, rounds, until};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on, leader, rounds, until};
 use crate::witness::Witness;
 
 const BROKERS: u32 = 3;
@@ -138,7 +138,7 @@ async fn brokers_that_cannot_reach_each_other_lose_nothing() {
         acks_go_on(&load, 100).await;
         println!("{cut:?} of broker {victim}: no ack of its partition for {pause:?} at most");
     }
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
     stage.audit_with(load, &acks, witness).await;
     stage.cluster.kill_all().unwrap();
 }

@@ -5,12 +5,12 @@ use std::fs;
 use tidelog::local::{Error, LocalCluster, Setup};
 
 use crate::command::BINARY;
-use crate::stage::{PATIENCE, Stage, acks_go_on};
+use crate::stage::{Stage, WAIT_MAX, acks_go_on};
 
 /// Asserts that broker `id` fails to start and that its log contains all `words`.
 async fn refuses(cluster: &mut LocalCluster, id: u32, words: &[&str]) {
     cluster.broker_mut(id).start().unwrap();
-    let error = cluster.broker_mut(id).ready(PATIENCE).await.unwrap_err();
+    let error = cluster.broker_mut(id).ready(WAIT_MAX).await.unwrap_err();
     let Error::Exited { status, tail, .. } = &error else { panic!("it did not refuse: {error}") };
     assert!(!status.success(), "{error}");
     let missing = words.iter().find(|word| !tail.contains(**word));
@@ -86,7 +86,7 @@ async fn directory_of_another_cluster_is_refused() {
     setup.binary = BINARY.into();
     let mut other = LocalCluster::create(&setup).unwrap();
     other.start_all().unwrap();
-    other.ready(PATIENCE).await.unwrap();
+    other.ready(WAIT_MAX).await.unwrap();
     other.kill_all().unwrap();
 
     let data = stage.cluster.broker(3).data_dir().to_owned();
@@ -109,5 +109,5 @@ async fn directory_in_use_is_refused_with_the_pid() {
     let ended = crate::command::run(&["server", "-c", second.to_str().unwrap()]);
     assert_ne!(ended.code, 0, "{ended:#?}");
     assert!(ended.stderr.contains("in use") && ended.stderr.contains(&pid), "{ended:#?}");
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::command::{Ended, run};
 use crate::latencies::Latencies;
-use crate::stage::{PARTITIONS, PATIENCE, Stage, acks_go_on, until};
+use crate::stage::{PARTITIONS, Stage, WAIT_MAX, acks_go_on, until};
 use crate::witness::Witness;
 
 /// The number of consumer group coordinators, each of which has its own replicas.
@@ -67,7 +67,7 @@ async fn two_of_three_brokers_are_replaced_under_load() {
             .refused(2, &["permanently removes", "pass -y"]);
         cluster(&stage, &["remove", &id.to_string(), "-y"]).succeeded();
         until("it is listed no more", async || broker(&stage, id).is_none()).await;
-        stage.cluster.broker_mut(id).exited(PATIENCE).await.unwrap();
+        stage.cluster.broker_mut(id).exited(WAIT_MAX).await.unwrap();
         let said = stage.cluster.broker(id).log_tail();
         assert!(said.contains("was removed from the cluster"), "{said}");
     }
@@ -77,9 +77,9 @@ async fn two_of_three_brokers_are_replaced_under_load() {
     for id in [3, 4, 5] {
         cluster(&stage, &["can-stop", &id.to_string(), "--wait", "60s"]).succeeded();
         let broker = stage.cluster.broker_mut(id);
-        broker.stop(PATIENCE).await.unwrap();
+        broker.stop(WAIT_MAX).await.unwrap();
         broker.start().unwrap();
-        broker.ready(PATIENCE).await.unwrap();
+        broker.ready(WAIT_MAX).await.unwrap();
     }
     acks_go_on(&load, 20).await;
     let pauses = (0..PARTITIONS).map(|partition| load.stats().longest_pause(partition));
@@ -88,7 +88,7 @@ async fn two_of_three_brokers_are_replaced_under_load() {
     // A removed broker cannot rejoin with its old disk.
     let gone = stage.cluster.broker_mut(1);
     gone.start().unwrap();
-    gone.exited(PATIENCE).await.unwrap();
+    gone.exited(WAIT_MAX).await.unwrap();
     let said = stage.cluster.broker(1).log_tail();
     assert!(said.contains("was removed from the cluster"), "{said}");
     stage.audit_with(load, &acks, witness).await;
@@ -175,7 +175,7 @@ async fn a_broker_that_is_gone_is_replaced() {
     // The lost broker returns with its disk.
     let gone = stage.cluster.broker_mut(3);
     gone.start().unwrap();
-    gone.exited(PATIENCE).await.unwrap();
+    gone.exited(WAIT_MAX).await.unwrap();
     let said = stage.cluster.broker(3).log_tail();
     assert!(said.contains("was removed from the cluster"), "{said}");
     stage.audit(load, &acks).await;

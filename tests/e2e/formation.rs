@@ -1,6 +1,6 @@
 //! Cluster bootstrap: in every start order, with a late broker, and with mismatched broker lists.
 
-use crate::stage::{PATIENCE, Stage, acks_go_on, until};
+use crate::stage::{Stage, WAIT_MAX, acks_go_on, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_forms_once_in_every_order_of_starting() {
@@ -9,7 +9,7 @@ async fn cluster_forms_once_in_every_order_of_starting() {
         for id in order {
             stage.cluster.broker_mut(id).start().unwrap();
         }
-        stage.cluster.ready(PATIENCE).await.unwrap();
+        stage.cluster.ready(WAIT_MAX).await.unwrap();
         let ids: Vec<String> = (1..=3).map(|id| cluster_id(&stage, id)).collect();
         assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
         stage.create_topic().await;

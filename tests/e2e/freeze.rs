@@ -2,7 +2,7 @@
 
 use tidelog::demo::leader_now;
 
-use crate::stage::{PATIENCE, Stage, TOPIC, acks_go_on, leader, rounds, until};
+use crate::stage::{Stage, TOPIC, WAIT_MAX, acks_go_on, leader, rounds, until};
 use crate::witness::Witness;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -23,6 +23,6 @@ async fn frozen_leader_is_replaced_and_comes_back_as_a_follower() {
         stage.cluster.broker_mut(frozen).resume().unwrap();
         acks_go_on(&load, 50).await;
     }
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
     stage.audit_with(load, &acks, witness).await;
 }

@@ -16,7 +16,7 @@ use tidelog_client::{
 };
 use tokio::time::sleep;
 
-use crate::stage::{PATIENCE, Stage, until, within};
+use crate::stage::{Stage, WAIT_MAX, until, within};
 
 const PARTITIONS: u32 = 4;
 
@@ -39,7 +39,7 @@ fn number(record: &ReadRecord) -> u64 {
 async fn read_all(client: &Client, topic: &str) -> Vec<ReadRecord> {
     let reader = client.reader().topic(topic, Position::Earliest).until(Until::End);
     let (mut reader, mut all) = (reader.build().await.unwrap(), Vec::new());
-    while let Some(records) = reader.recv_batch(1_000, PATIENCE).await.unwrap() {
+    while let Some(records) = reader.recv_batch(1_000, WAIT_MAX).await.unwrap() {
         all.extend(records);
     }
     all
@@ -104,7 +104,7 @@ async fn one_percent_of_poison_goes_aside_and_keys_keep_their_order() {
         assert_eq!(header(DEAD_LETTER_OFFSET), offset.to_string());
         assert_eq!(header(DEAD_LETTER_ATTEMPTS), "1");
     }
-    stage.cluster.stop_all(PATIENCE).await.unwrap();
+    stage.cluster.stop_all(WAIT_MAX).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -169,7 +169,7 @@ async fn a_dependency_that_is_down_costs_probes_and_no_dead_letter() {
     let committed: u64 =
         group.partitions.iter().filter_map(|p| Some(p.committed.as_ref()?.offset.0)).sum();
     assert_eq!(committed, sent, "everything is committed");
-    stage.cluster.stop_all(PATIENCE).await.unwrap();
+    stage.cluster.stop_all(WAIT_MAX).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,7 @@ use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on};
 
 /// The limit on a broker's resident memory in these tests.
 const RESIDENT_BYTES_MAX: u64 = 512 << 20;
@@ -126,8 +126,8 @@ async fn produce(
     };
     let answers = log.produce(tokio_stream::iter([request]));
     let mut answers =
-        tokio::time::timeout(PATIENCE, answers).await.expect("an answer")?.into_inner();
-    tokio::time::timeout(PATIENCE, answers.message()).await.expect("an answer")
+        tokio::time::timeout(WAIT_MAX, answers).await.expect("an answer")?.into_inner();
+    tokio::time::timeout(WAIT_MAX, answers.message()).await.expect("an answer")
 }
 
 /// Produces to a topic or partition that does not exist. Retries while the broker returns a
@@ -171,7 +171,7 @@ fn refuses_records(answer: Result<v1::ProduceRecordsResponse, Status>) -> bool {
 
 /// Asserts that the brokers are still running, within the memory limit, and have not panicked.
 async fn unharmed(stage: &mut Stage) {
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
     for broker in stage.cluster.brokers() {
         let resident = broker.resident_bytes().unwrap_or_default();
         assert!(resident < RESIDENT_BYTES_MAX, "broker {} holds {resident} bytes", broker.id());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::command::run;
-use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on, until};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on, until};
 use crate::witness::Witness;
 
 /// Whether any broker has logged exactly these brokers as the metadata voters.
@@ -108,7 +108,7 @@ async fn who_lost_its_disk_or_has_an_id_that_is_taken_does_not_join() {
     broker.kill().unwrap();
     std::fs::remove_dir_all(broker.data_dir()).unwrap();
     broker.start().unwrap();
-    broker.exited(PATIENCE).await.unwrap();
+    broker.exited(WAIT_MAX).await.unwrap();
     let said = stage.cluster.broker(id).log_tail();
     assert!(said.contains("its disk was wiped or is not mounted"), "{said}");
 
@@ -118,7 +118,7 @@ async fn who_lost_its_disk_or_has_an_id_that_is_taken_does_not_join() {
     std::fs::write(broker.config(), taken).unwrap();
     let broker = stage.cluster.broker_mut(id);
     broker.start().unwrap();
-    broker.exited(PATIENCE).await.unwrap();
+    broker.exited(WAIT_MAX).await.unwrap();
     let said = stage.cluster.broker(id).log_tail();
     assert!(said.contains("choose another broker_id"), "{said}");
 }

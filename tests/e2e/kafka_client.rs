@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use bytes::Buf;
 use tidelog_kafka::{Call, decode_response, encode_request};
 
-use crate::stage::PATIENCE;
+use crate::stage::WAIT_MAX;
 
 /// A connection to a broker's Kafka listener.
 pub(crate) struct KafkaClient {
@@ -17,7 +17,7 @@ pub(crate) struct KafkaClient {
 impl KafkaClient {
     pub(crate) fn connect(address: &str) -> Self {
         let stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self { stream, correlation_id: 0 }
     }

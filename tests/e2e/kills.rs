@@ -6,7 +6,7 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 use tidelog::demo::Load;
 
-use crate::stage::{PARTITIONS, PATIENCE, Stage, acks_go_on, leader, rounds};
+use crate::stage::{PARTITIONS, Stage, WAIT_MAX, acks_go_on, leader, rounds};
 use crate::witness::Witness;
 
 /// Which brokers a round kills.
@@ -84,7 +84,7 @@ async fn kill(stage: &mut Stage, kind: Kind, load: &Load) -> Vec<u32> {
     let tide = load.stats();
     let moment = tide.acked() + stage.rng.random_range(1..400);
     let reached = tide.until(|tide| tide.acked() >= moment);
-    tokio::time::timeout(PATIENCE, reached).await.expect("acks go on");
+    tokio::time::timeout(WAIT_MAX, reached).await.expect("acks go on");
     let victims = kind.victims(stage).await;
     stage.cluster.kill_many(&victims).unwrap();
     victims
@@ -116,16 +116,16 @@ async fn random_kills_and_deleted_views_lose_nothing() {
                 stage.cluster.broker_mut(id).start().unwrap();
             }
             if stage.rng.random() && kind.leaves_a_majority() {
-                stage.cluster.ready(PATIENCE).await.unwrap();
+                stage.cluster.ready(WAIT_MAX).await.unwrap();
             }
         }
         if stage.rng.random() {
-            stage.cluster.ready(PATIENCE).await.unwrap();
+            stage.cluster.ready(WAIT_MAX).await.unwrap();
         }
         acks_go_on(&load, 20).await;
     }
     assert!(deleted > 0, "some view was deleted");
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
     stage.audit_with(load, &acks, witness).await;
 }
 
@@ -145,7 +145,7 @@ async fn restart_on_the_same_data_keeps_everything() {
     acks_go_on(&load, 100).await;
     load.finish().await.unwrap();
     stage.audit_acks(&acks).await;
-    stage.cluster.stop_all(PATIENCE).await.unwrap();
+    stage.cluster.stop_all(WAIT_MAX).await.unwrap();
     stage.start_all().await;
     stage.audit_acks(&acks).await;
     stage.cluster.kill_all().unwrap();
@@ -161,7 +161,7 @@ async fn rolling_restart_loses_nothing() {
     let witness = Witness::start(&stage.cluster.bootstrap()).await;
     for id in 1..=3 {
         acks_go_on(&load, 50).await;
-        stage.cluster.broker_mut(id).stop(PATIENCE).await.unwrap();
+        stage.cluster.broker_mut(id).stop(WAIT_MAX).await.unwrap();
         acks_go_on(&load, 50).await;
         stage.start_all().await;
     }

@@ -27,7 +27,7 @@ use tonic::codegen::http::Request;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::stage::{PATIENCE, Stage, acks_go_on, until, within};
+use crate::stage::{Stage, WAIT_MAX, acks_go_on, until, within};
 
 /// Low limits, so that they are easy to exceed.
 const SETTINGS: &str = r#"
@@ -88,7 +88,7 @@ async fn memory_stays_within_the_limits_under_overload_and_malice() {
     assert!(throttled > 0, "nobody was told to slow down");
     peak(&stage, "batches that no quorum writes");
 
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
     acks_go_on(&load, 50).await;
     until("all places are given back", async || {
         let metrics = scraper.metrics().await.unwrap();

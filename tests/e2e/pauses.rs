@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tidelog::demo::leader_now;
 
-use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on, leader, until};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on, leader, until};
 
 const ROUNDS: u32 = 10;
 /// About 500 sends per second per producer, which is more than 200 per partition.
@@ -53,7 +53,7 @@ async fn median_pause(fault: Fault) -> Duration {
             Fault::Kill => stage.start_all().await,
             Fault::Freeze => stage.cluster.broker_mut(victim).resume().unwrap(),
         }
-        stage.cluster.ready(PATIENCE).await.unwrap();
+        stage.cluster.ready(WAIT_MAX).await.unwrap();
     }
     println!("{fault:?}: longest pauses {pauses:?}");
     stage.audit(load, &acks).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::command::{Ended, run};
-use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on, until};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on, until};
 
 fn tidelog(stage: &Stage, args: &[&str]) -> Ended {
     let list = stage.cluster.bootstrap().join(",");
@@ -97,7 +97,7 @@ async fn one_broker_goes_on_when_two_of_three_are_lost_for_good() {
         stage.cluster.broker_mut(id).start().unwrap();
     }
     for id in [2, 3] {
-        stage.cluster.broker_mut(id).exited(PATIENCE).await.unwrap();
+        stage.cluster.broker_mut(id).exited(WAIT_MAX).await.unwrap();
         let said = stage.cluster.broker(id).log_tail();
         assert!(said.contains("was declared lost for good"), "{said}");
     }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::command::{BINARY, run_command};
-use crate::stage::{PATIENCE, Stage, acks_go_on, until};
+use crate::stage::{Stage, WAIT_MAX, acks_go_on, until};
 use crate::witness::Witness;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/rolling-restart");
@@ -37,7 +37,7 @@ async fn brokers_are_restarted_in_turn_and_no_send_fails() {
         })
         .await;
         let broker = stage.cluster.broker_mut(id);
-        broker.stop(PATIENCE).await.unwrap();
+        broker.stop(WAIT_MAX).await.unwrap();
         broker.start().unwrap();
         fs::write(dir.join(format!("restarted-{id}")), "").unwrap();
     }

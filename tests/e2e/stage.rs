@@ -25,7 +25,7 @@ const STAGES_MAX: usize = 2;
 
 /// A generous timeout for steps that take about a second, so that a busy machine does not fail
 /// tests.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 pub(crate) const POLL: Duration = Duration::from_millis(10);
 pub(crate) const TOPIC: &str = "orders";
 pub(crate) const PARTITIONS: u32 = 3;
@@ -90,7 +90,7 @@ impl Stage {
     /// Starts all stopped brokers and waits until every broker is ready.
     pub(crate) async fn start_all(&mut self) {
         self.cluster.start_all().unwrap();
-        self.cluster.ready(PATIENCE).await.unwrap();
+        self.cluster.ready(WAIT_MAX).await.unwrap();
     }
 
     /// Adds a new broker to the cluster, without starting any that are down.
@@ -98,7 +98,7 @@ impl Stage {
         let id = self.cluster.join().unwrap();
         let new = self.cluster.broker_mut(id);
         new.start().unwrap();
-        new.ready(PATIENCE).await.unwrap();
+        new.ready(WAIT_MAX).await.unwrap();
         id
     }
 
@@ -205,26 +205,26 @@ impl Drop for Stage {
     }
 }
 
-/// Awaits `work`, and panics with `what` after [`PATIENCE`].
+/// Awaits `work`, and panics with `what` after [`WAIT_MAX`].
 pub(crate) async fn within<T>(what: &str, work: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, work).await {
+    match tokio::time::timeout(WAIT_MAX, work).await {
         Ok(done) => done,
-        Err(_) => panic!("not within {PATIENCE:?}: {what}"),
+        Err(_) => panic!("not within {WAIT_MAX:?}: {what}"),
     }
 }
 
-/// Polls until `holds` returns true, and panics with `what` after [`PATIENCE`].
+/// Polls until `holds` returns true, and panics with `what` after [`WAIT_MAX`].
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while !holds().await {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {WAIT_MAX:?}: {what}");
         sleep(POLL).await;
     }
 }
 
 /// Waits until a partition of the topic has a leader, and returns it.
 pub(crate) async fn leader(client: &Client, partition: u32) -> u32 {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         match leader_now(client, partition).await {
             Ok(Some(leader)) => return leader,

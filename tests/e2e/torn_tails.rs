@@ -6,7 +6,7 @@ use std::path::Path;
 use tidelog_client::{PartitionId, Record, TopicName};
 
 use crate::command::{run, run_with};
-use crate::stage::{PATIENCE, Stage, TOPIC, leader};
+use crate::stage::{Stage, TOPIC, WAIT_MAX, leader};
 
 const ACKED: &str = "acked by two of three";
 
@@ -32,7 +32,7 @@ async fn a_flipped_bit_in_the_last_write_loses_no_acked_record() {
     for id in [corrupted, stale] {
         stage.cluster.broker_mut(id).start().unwrap();
     }
-    stage.cluster.broker_mut(corrupted).ready(PATIENCE).await.unwrap();
+    stage.cluster.broker_mut(corrupted).ready(WAIT_MAX).await.unwrap();
     let produce = ["produce", TOPIC, "-p", "0", "--timeout", "5s", "-b", &bootstrap];
     let too_early = run_with(&produce, b"too early\n");
 

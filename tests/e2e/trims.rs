@@ -7,7 +7,7 @@ use tidelog_log::disk::OsDisk;
 use tidelog_log::dump;
 
 use crate::command::{Ended, run, run_with};
-use crate::stage::{PATIENCE, Stage, TOPIC, until};
+use crate::stage::{Stage, TOPIC, WAIT_MAX, until};
 
 /// Records in one partition.
 const RECORDS: u64 = 100;
@@ -72,7 +72,7 @@ async fn trimmed_records_are_gone_for_good_and_no_others() {
 
     stage.cluster.kill_all().unwrap();
     stage.cluster.start_all().unwrap();
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
     assert_eq!(tidelog.values().first().map(String::as_str), Some("r37"));
 
     let all = tidelog.trim("end");
@@ -108,7 +108,7 @@ async fn old_records_go_by_themselves() {
     assert_eq!(tidelog.values(), ["a last one"]);
     stage.cluster.kill_all().unwrap();
     stage.cluster.start_all().unwrap();
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
     until("the very last one is gone", async || tidelog.values().is_empty()).await;
 }
 
@@ -129,7 +129,7 @@ async fn files_of_deleted_segments_are_written_over_and_nothing_of_them_comes_ba
 
     stage.cluster.kill_all().unwrap();
     stage.cluster.start_all().unwrap();
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
     let values = tidelog.values();
     assert!(values.len() >= 500 && written.ends_with(&values), "{} are there", values.len());
     assert!(!holds_leftovers(&data));

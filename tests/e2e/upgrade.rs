@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use crate::command::{BINARY, run};
-use crate::stage::{PARTITIONS, PATIENCE, Stage, TOPIC, acks_go_on};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on};
 use crate::witness::Witness;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,7 +27,7 @@ async fn a_rolling_upgrade_from_the_last_release_loses_nothing() {
     for (id, binary) in [(1, new), (1, old), (1, new), (2, new), (3, new)] {
         acks_go_on(&load, 200).await;
         tidelog(&["cluster", "can-stop", &id.to_string(), "--wait", "1m"]);
-        stage.cluster.broker_mut(id).stop(PATIENCE).await.unwrap();
+        stage.cluster.broker_mut(id).stop(WAIT_MAX).await.unwrap();
         std::fs::remove_file(&installed).unwrap();
         symlink(binary, &installed).unwrap();
         stage.start_all().await;

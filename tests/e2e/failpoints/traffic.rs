@@ -11,7 +11,7 @@ use tidelog_client::{Client, Offset, PartitionId, Producer, Record, TopicName, T
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::stage::{PARTITIONS, PATIENCE, TOPIC, until, within};
+use crate::stage::{PARTITIONS, TOPIC, WAIT_MAX, until, within};
 
 const FORGETFUL: &str = "forgetful";
 const COMPACTED: &str = "compacted";
@@ -161,7 +161,7 @@ async fn come_and_go(client: Client, stop: Arc<AtomicBool>) -> u32 {
     while !stop.load(Ordering::Relaxed) {
         number += 1;
         let name = passing(number);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         while !is_created(&client, &name).await {
             assert!(Instant::now() < deadline, "{name} is not created");
         }

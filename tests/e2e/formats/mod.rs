@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::command::{Ended, run, run_with};
-use crate::stage::{PATIENCE, Stage, until};
+use crate::stage::{Stage, WAIT_MAX, until};
 
 /// Commands whose output depends only on the stored data.
 const QUESTIONS: [&[&str]; 6] = [
@@ -84,7 +84,7 @@ async fn what_is_written_now_is_among_them() {
     stage.start_all().await;
     let answers = write(&stage, &kafka_address).await;
     let kafka_answers = kafka::answers(&stage, &kafka_address).await;
-    stage.cluster.stop_all(PATIENCE).await.unwrap();
+    stage.cluster.stop_all(WAIT_MAX).await.unwrap();
     let data = stage.cluster.broker(1).data_dir();
     let (formats, newest) = (formats(), folders().pop());
     let is_same = |newest: &PathBuf| {

@@ -303,7 +303,7 @@ impl Member {
 
     /// Commits the delivered offsets, and returns whether the coordinator still knows the member.
     /// Does not retry: the next commit covers any failure.
-    async fn commit(&mut self, patience: Duration, which: impl Fn(u32) -> bool) -> bool {
+    async fn commit(&mut self, wait_max: Duration, which: impl Fn(u32) -> bool) -> bool {
         let due = self.held.iter().filter(|(partition, _)| which(**partition));
         let due = due.filter(|(_, held)| held.committed != Some(held.next));
         let offset = |(partition, held): (&u32, &Held)| OffsetCommit {
@@ -324,7 +324,7 @@ impl Member {
         };
         let invoke = self.clock.now();
         let mut client = GroupServiceClient::new(self.channel());
-        let answer = timeout(patience, client.commit_offsets(request)).await;
+        let answer = timeout(wait_max, client.commit_offsets(request)).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer yet")));
         // A commit without a response may still take effect after this span ends.
         let at = self.clock.since(invoke);

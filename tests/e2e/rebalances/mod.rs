@@ -20,7 +20,7 @@ use tidelog_proto::v1::{DescribeGroupRequest, DescribeGroupResponse, GroupOffset
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::stage::{PATIENCE, Stage, rounds, within};
+use crate::stage::{Stage, WAIT_MAX, rounds, within};
 use member::{End, Seat, groups};
 use producer::Producing;
 use recorder::{Clock, Recorder, read_offsets};
@@ -113,7 +113,7 @@ async fn group_is(
     what: &str,
     holds: impl Fn(&DescribeGroupResponse) -> bool,
 ) -> DescribeGroupResponse {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     for turn in 0.. {
         let group = describe(bootstrap, turn).await;
         match group {

@@ -11,7 +11,7 @@ use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tonic::transport::Channel;
 
 use super::Flip;
-use crate::stage::{PATIENCE, Stage, rounds, until};
+use crate::stage::{Stage, WAIT_MAX, rounds, until};
 
 const TOPICS: usize = 8;
 
@@ -38,7 +38,7 @@ async fn a_view_in_which_a_bit_has_flipped_tells_what_it_told_before() {
         let broker = stage.cluster.broker_mut(ROTTING);
         match stage.rng.random_ratio(1, 4) {
             true => broker.kill().unwrap(),
-            false => broker.stop(PATIENCE).await.unwrap(),
+            false => broker.stop(WAIT_MAX).await.unwrap(),
         }
         // There are no files if the broker stopped while rebuilding its view.
         let files = written(&view);

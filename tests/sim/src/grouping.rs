@@ -22,7 +22,7 @@ pub(crate) const WORKERS: &str = "workers";
 pub(crate) const MEMBERS: u32 = 2;
 
 /// The timeout for one group request.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The session timeout. It is shorter than many faults, so that they cause rebalances.
 pub(crate) const SESSION: Duration = Duration::from_secs(3);
@@ -53,7 +53,7 @@ impl Stage {
                 None => committed_offset(client, REGISTER, partition).await,
             }
         };
-        let shown = match timeout(PATIENCE, call).await {
+        let shown = match timeout(WAIT_MAX, call).await {
             Ok(Ok(Some(offset))) => Shown::Offset(offset),
             Ok(Ok(None)) => Shown::Nothing,
             Ok(Err(err)) => {
@@ -91,7 +91,7 @@ impl Stage {
         while self.workers_read_on() {
             let consumer = client.consumer(WORKERS).topics([TOPIC]).start(StartPolicy::Earliest);
             let consumer = consumer.session_timeout(SESSION).manual_commit();
-            match timeout(PATIENCE, consumer.build()).await {
+            match timeout(WAIT_MAX, consumer.build()).await {
                 Ok(Ok(consumer)) => self.work_for_a_while(consumer, &name, &mut dice).await?,
                 Ok(Err(err)) => self.trace.line(format_args!("{name} {err}")),
                 Err(_) => {}
@@ -136,13 +136,13 @@ impl Stage {
                 Err(_) => {}
             }
             if dice.percent(2) {
-                let committed = timeout(PATIENCE, consumer.commit()).await;
+                let committed = timeout(WAIT_MAX, consumer.commit()).await;
                 self.trace.line(format_args!("{name} commits: {committed:?}"));
                 self.note_committed(&consumer).await;
             }
         }
         if dice.percent(50) {
-            let closed = timeout(PATIENCE, consumer.close()).await;
+            let closed = timeout(WAIT_MAX, consumer.close()).await;
             self.trace.line(format_args!("{name} leaves: {closed:?}"));
         }
         Ok(())
@@ -151,7 +151,7 @@ impl Stage {
     /// Records the committed offsets that the coordinator reports to a member.
     async fn note_committed(&self, consumer: &Consumer) {
         let all = (0..self.plan.partitions).map(|partition| place(PartitionId(partition)));
-        let Ok(Ok(told)) = timeout(PATIENCE, consumer.committed(all)).await else { return };
+        let Ok(Ok(told)) = timeout(WAIT_MAX, consumer.committed(all)).await else { return };
         let mut history = self.history.lock();
         for (TopicPartition { partition, .. }, committed) in told {
             let Some(committed) = committed else { continue };

@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 
 const BROKERS: u32 = 3;
 const TOPIC: &str = "orders";
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The fsync delay of a slow disk.
 const SLOW: Duration = Duration::from_millis(500);
@@ -54,7 +54,7 @@ impl Cluster {
         for (_, created) in client.admin().create_topics([wanted]).await.unwrap() {
             created.unwrap();
         }
-        client.admin().wait_for_leaders(&topic, PATIENCE).await.unwrap();
+        client.admin().wait_for_leaders(&topic, WAIT_MAX).await.unwrap();
         let producer = client.producer().linger(Duration::ZERO).build().await.unwrap();
         let cluster = Self { brokers, faults, client, producer, _data: data };
         cluster.ack().await;
@@ -118,7 +118,7 @@ async fn configs(data: &[TempDir]) -> Vec<Config> {
 }
 
 async fn connect(bootstrap: Vec<String>) -> Client {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         match Client::builder(bootstrap.clone()).connect().await {
             Ok(client) => return client,
@@ -177,7 +177,7 @@ async fn who_leads_on_a_disk_that_hangs_hands_over() {
     let cluster = Cluster::start().await;
     let leader = cluster.replicas().await[0];
     cluster.delay(leader, HANGS);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     while cluster.replicas().await[0] == leader {
         assert!(Instant::now() < deadline, "broker {leader} leads on");
         cluster.ack().await;

@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::Channel;
 
 /// The timeout for anything that is expected to happen.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// A test broker's configuration, data directory and running instance.
 pub(crate) struct Seat {
@@ -221,7 +221,7 @@ impl Cluster {
                     return leader;
                 }
             }
-            assert!(begun.elapsed() < PATIENCE, "{topic}/{partition} has no leader: {shown:?}");
+            assert!(begun.elapsed() < WAIT_MAX, "{topic}/{partition} has no leader: {shown:?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -267,7 +267,7 @@ pub(crate) async fn until<T>(mut check: impl FnMut() -> Result<T, String>) -> T 
     loop {
         match check() {
             Ok(found) => return found,
-            Err(complaint) => assert!(begun.elapsed() < PATIENCE, "still: {complaint}"),
+            Err(complaint) => assert!(begun.elapsed() < WAIT_MAX, "still: {complaint}"),
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

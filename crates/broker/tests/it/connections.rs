@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_MAX};
 use crate::raw::{GOAWAY, INITIAL_WINDOW_SIZE, PING, Raw, SETTINGS, WINDOW_BYTES, WINDOW_UPDATE};
 
 /// A call that takes this long is considered blocked. Normal calls take a few milliseconds.
@@ -63,14 +63,14 @@ async fn http2_is_told_every_limit_and_what_crosses_one_is_closed() {
     // A frame that exceeds the maximum size.
     let mut large = Raw::open(&address).await;
     large.send_bytes(&[0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 1]).await;
-    let frames = timeout(PATIENCE, large.until_closed()).await.unwrap();
+    let frames = timeout(WAIT_MAX, large.until_closed()).await.unwrap();
     assert!(frames.iter().any(|frame| frame.kind == GOAWAY), "{frames:?}");
 
     let mut metadata = cluster.metadata(1).await;
     let mut request = Request::new(ListTopicsRequest::default());
     let long = "x".repeat(limits::HEADERS_BYTES_MAX as usize);
     request.metadata_mut().insert("long", MetadataValue::try_from(long).unwrap());
-    let refused = timeout(PATIENCE, metadata.list_topics(request)).await.unwrap();
+    let refused = timeout(WAIT_MAX, metadata.list_topics(request)).await.unwrap();
     assert!(refused.is_err(), "{refused:?}");
     cluster.metadata(1).await.list_topics(ListTopicsRequest::default()).await.unwrap();
     cluster.stop_all().await;
@@ -96,7 +96,7 @@ async fn connections_and_streams_beyond_the_limit_wait_for_a_place() {
     let mut list = Box::pin(list);
     assert!(timeout(A_WHILE, &mut list).await.is_err(), "there was no place");
     held.pop();
-    timeout(PATIENCE, list).await.expect("a place is given on").unwrap();
+    timeout(WAIT_MAX, list).await.expect("a place is given on").unwrap();
     held.clear();
 
     // The stream limit of a single connection works the same way.
@@ -111,7 +111,7 @@ async fn connections_and_streams_beyond_the_limit_wait_for_a_place() {
     let mut one_more = Box::pin(one_more.produce(pending()));
     assert!(timeout(A_WHILE, &mut one_more).await.is_err(), "there was no place");
     streams.pop();
-    timeout(PATIENCE, one_more).await.expect("a place is given on").unwrap();
+    timeout(WAIT_MAX, one_more).await.expect("a place is given on").unwrap();
     cluster.stop_all().await;
 }
 
@@ -174,14 +174,14 @@ async fn connections_between_brokers_beyond_the_limit_wait_for_a_place() {
     let mut held = Vec::new();
     for _ in 0..limits::INTERNAL_CONNECTIONS_MAX {
         let mut raw = connect().await;
-        timeout(PATIENCE, raw.frame()).await.expect("there is a place").unwrap();
+        timeout(WAIT_MAX, raw.frame()).await.expect("there is a place").unwrap();
         held.push(raw);
     }
     let mut one_more = connect().await;
     assert!(timeout(A_WHILE, one_more.frame()).await.is_err(), "there was no place");
     cluster.create_topic(1, "orders", 1, 1).await;
     held.pop();
-    timeout(PATIENCE, one_more.frame()).await.expect("a place is given on").unwrap();
+    timeout(WAIT_MAX, one_more.frame()).await.expect("a place is given on").unwrap();
     drop((held, one_more));
     cluster.stop_all().await;
 }
@@ -197,7 +197,7 @@ async fn http_connections_that_say_nothing_are_closed_and_make_room() {
     let mut one_more = TcpStream::connect(&http).await.unwrap();
     one_more.write_all(b"GET /healthz HTTP/1.1\r\nconnection: close\r\n\r\n").await.unwrap();
     let mut answer = String::new();
-    timeout(PATIENCE, one_more.read_to_string(&mut answer)).await.unwrap().unwrap();
+    timeout(WAIT_MAX, one_more.read_to_string(&mut answer)).await.unwrap().unwrap();
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     assert!(begun.elapsed() + A_WHILE >= limits::HTTP_HEAD_TIMEOUT, "{:?}", begun.elapsed());
     cluster.stop_all().await;
@@ -209,10 +209,10 @@ async fn connection_that_answers_no_ping_is_closed() {
     let (mut cluster, address, _) = start(64).await;
     let begun = Instant::now();
     let mut raw = Raw::open(&address).await;
-    let patience = limits::KEEPALIVE_INTERVAL + limits::KEEPALIVE_TIMEOUT;
-    let frames = timeout(patience + PATIENCE, raw.until_closed()).await.unwrap();
+    let wait_max = limits::KEEPALIVE_INTERVAL + limits::KEEPALIVE_TIMEOUT;
+    let frames = timeout(wait_max + WAIT_MAX, raw.until_closed()).await.unwrap();
     assert!(frames.iter().any(|frame| frame.kind == PING), "{frames:?}");
-    assert!(begun.elapsed() >= patience - A_WHILE, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() >= wait_max - A_WHILE, "{:?}", begun.elapsed());
     cluster.stop_all().await;
 }
 
@@ -234,7 +234,7 @@ async fn admin_calls_beyond_the_limit_are_told_to_come_back() {
         };
         async move { admin.create_topics(request).await.err() }
     });
-    let answers = timeout(PATIENCE, join_all(calls)).await.expect("every call ends");
+    let answers = timeout(WAIT_MAX, join_all(calls)).await.expect("every call ends");
     let errors = answers.iter().flatten().filter_map(Error::from_status);
     let full = errors.filter(|error| error.error_code() == Ok(ErrorCode::ResourceExhausted));
     let full: Vec<_> = full.collect();

@@ -15,7 +15,7 @@ use tidelog_types::ErrorCode;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_MAX};
 
 const GROUP: &str = "billing";
 
@@ -67,7 +67,7 @@ impl Member {
         let begun = std::time::Instant::now();
         while !holds(self) {
             self.beat().await.unwrap();
-            assert!(begun.elapsed() < PATIENCE, "{:?}", self.last);
+            assert!(begun.elapsed() < WAIT_MAX, "{:?}", self.last);
         }
     }
 
@@ -185,7 +185,7 @@ async fn members_share_partitions_and_a_zombie_cannot_commit() {
     let begun = std::time::Instant::now();
     while second.partitions().len() < 4 {
         second.beat().await.unwrap();
-        assert!(begun.elapsed() < PATIENCE, "{:?}", second.last);
+        assert!(begun.elapsed() < WAIT_MAX, "{:?}", second.last);
     }
     let mine = kept[0];
     assert_eq!(code(first.commit(mine, 9).await), ErrorCode::UnknownMemberId);
@@ -298,7 +298,7 @@ async fn topics_of_a_pattern_are_taken_up_as_they_appear() {
     let begun = std::time::Instant::now();
     while first.last.assignment.len() < 3 {
         first.beat().await.unwrap();
-        assert!(begun.elapsed() < PATIENCE, "{:?}", first.last);
+        assert!(begun.elapsed() < WAIT_MAX, "{:?}", first.last);
     }
     assert!(first.last.assignment.iter().all(|assigned| assigned.topic.starts_with("orders-")));
     let bad = Subscription { topic_pattern: "(".to_owned(), ..Subscription::default() };

@@ -24,7 +24,7 @@ use tonic_reflection::pb::v1alpha::ServerReflectionRequest;
 use tonic_reflection::pb::v1alpha::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1alpha::server_reflection_request::MessageRequest;
 
-use crate::cluster::{Cluster, PATIENCE, channel};
+use crate::cluster::{Cluster, WAIT_MAX, channel};
 use crate::raw::{GOAWAY, HEADERS, Raw, WINDOW_BYTES};
 
 /// A stop timeout that outlasts the test, so that only a stop that waits for nothing can pass.
@@ -50,7 +50,7 @@ async fn an_error_before_the_first_response_is_one_frame_that_ends_the_stream() 
         raw.call(stream, path, WINDOW_BYTES).await;
         raw.finish_with_empty_message(stream).await;
         let first = loop {
-            let frame = timeout(PATIENCE, raw.frame()).await.unwrap().unwrap();
+            let frame = timeout(WAIT_MAX, raw.frame()).await.unwrap().unwrap();
             if frame.stream == stream {
                 break frame;
             }
@@ -66,14 +66,14 @@ async fn a_health_watch_sends_only_changes_and_ends_on_stop() {
     cluster.start_broker(1).await;
     let mut health = HealthClient::new(cluster.channel(1).await);
     let mut watch = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
-    let mut next = async || timeout(PATIENCE, watch.message()).await.unwrap();
+    let mut next = async || timeout(WAIT_MAX, watch.message()).await.unwrap();
     assert_eq!(next().await.unwrap().unwrap().status(), ServingStatus::NotServing);
     cluster.start_broker(2).await;
     cluster.start_broker(3).await;
     assert_eq!(next().await.unwrap().unwrap().status(), ServingStatus::Serving);
 
     let broker = cluster.seat(1).broker.take().unwrap();
-    timeout(PATIENCE, broker.stop(FOREVER)).await.expect("the watch does not block the stop");
+    timeout(WAIT_MAX, broker.stop(FOREVER)).await.expect("the watch does not block the stop");
     let mut last = ServingStatus::Serving;
     let end = loop {
         match next().await {
@@ -112,10 +112,10 @@ async fn idle_streams_and_unresponsive_peers_do_not_block_a_stop() {
     assert!(services.contains("tidelog.v1.LogService"), "{services}");
 
     let broker = cluster.seat(1).broker.take().unwrap();
-    timeout(PATIENCE, broker.stop(FOREVER)).await.expect("the broker stops");
+    timeout(WAIT_MAX, broker.stop(FOREVER)).await.expect("the broker stops");
     assert_eq!(responses.message().await.unwrap(), None);
     for mut raw in unresponsive {
-        let frames = timeout(PATIENCE, raw.until_closed()).await.unwrap();
+        let frames = timeout(WAIT_MAX, raw.until_closed()).await.unwrap();
         assert!(frames.iter().any(|frame| frame.kind == GOAWAY), "{frames:?}");
     }
 }
@@ -134,7 +134,7 @@ async fn a_broker_that_is_not_the_leader_hands_a_forwarded_call_back() {
         ..ProduceRecordsRequest::default()
     };
     let response =
-        timeout(PATIENCE, LogServiceClient::new(internal).produce_records(request)).await;
+        timeout(WAIT_MAX, LogServiceClient::new(internal).produce_records(request)).await;
     let result = response.unwrap().unwrap().into_inner().results.remove(0).result;
     let Some(Written::Error(error)) = result else { panic!("{result:?}") };
     assert_eq!((error.error_code(), error.maybe_written), (Ok(ErrorCode::NotLeader), false));
@@ -177,7 +177,7 @@ async fn a_restarting_broker_says_that_it_is_starting_and_then_that_it_is_not_re
     }
 
     drop(resume);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     let described = loop {
         match metadata.describe_cluster(DescribeClusterRequest {}).await {
             Ok(described) => break described,

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE, create_topic, start, until};
+use crate::cluster::{Cluster, WAIT_MAX, create_topic, start, until};
 
 async fn get(address: &HostPort, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address.to_string()).await.unwrap();
@@ -37,7 +37,7 @@ async fn a_cluster_forms_once_all_are_there_and_survives_a_restart() {
         if text.contains("broker 2 at 127.0.0.1:") {
             break;
         }
-        assert!(begun.elapsed() < PATIENCE, "{text}");
+        assert!(begun.elapsed() < WAIT_MAX, "{text}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     // The other broker detects the change asynchronously, so poll.
@@ -50,7 +50,7 @@ async fn a_cluster_forms_once_all_are_there_and_survives_a_restart() {
         if described.waiting_for.contains("broker 2") {
             break;
         }
-        assert!(begun.elapsed() < PATIENCE, "{}", described.waiting_for);
+        assert!(begun.elapsed() < WAIT_MAX, "{}", described.waiting_for);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
@@ -96,7 +96,7 @@ async fn a_broker_that_was_away_is_ready_only_once_it_shows_what_it_has_missed()
     };
     let begun = std::time::Instant::now();
     while listed(&cluster).await.is_err() {
-        assert!(begun.elapsed() < PATIENCE, "it does not open what it has");
+        assert!(begun.elapsed() < WAIT_MAX, "it does not open what it has");
     }
     assert_eq!(get(&http, "/readyz").await.0, 503, "it is alone");
     cluster.start_broker(1).await;
@@ -131,7 +131,7 @@ async fn a_broker_that_waits_for_its_id_answers_over_http() {
     let first = &mut cluster.seat(1).config;
     first.initial_brokers.truncate(1);
     cluster.start_broker(1).await;
-    let broker = timeout(PATIENCE, starting).await.expect("it is given an id").unwrap();
+    let broker = timeout(WAIT_MAX, starting).await.expect("it is given an id").unwrap();
     until(|| broker.not_ready().map_or(Ok(()), Err)).await;
     assert_eq!(get(&http, "/readyz").await, (200, "ready\n".to_owned()));
     broker.stop(Duration::from_secs(5)).await;
@@ -146,7 +146,7 @@ async fn a_wiped_disk_is_refused_with_the_reason() {
     std::fs::remove_dir_all(&data).unwrap();
     cluster.start_broker(2).await;
     let broker = cluster.seat(2).broker.take().unwrap();
-    let end = timeout(PATIENCE, broker.wait()).await.expect("it gives up");
+    let end = timeout(WAIT_MAX, broker.wait()).await.expect("it gives up");
     let reason = end.unwrap_err().to_string();
     assert!(reason.contains("knows broker 2: its disk was wiped"), "{reason}");
     cluster.stop_all().await;
@@ -162,7 +162,7 @@ async fn damaged_votes_are_refused_with_what_to_do() {
     std::fs::write(&path, votes).unwrap();
     cluster.start_broker(1).await;
     let broker = cluster.seat(1).broker.take().unwrap();
-    let end = timeout(PATIENCE, broker.wait()).await.expect("it gives up");
+    let end = timeout(WAIT_MAX, broker.wait()).await.expect("it gives up");
     let reason = end.unwrap_err().to_string();
     assert!(
         reason.contains("votes.log is corrupt") && reason.ends_with("with an empty one"),
@@ -180,7 +180,7 @@ async fn a_wiped_disk_is_refused_when_all_start_together() {
         cluster.start_broker(id).await;
     }
     let broker = cluster.seat(1).broker.take().unwrap();
-    let end = timeout(PATIENCE, broker.wait()).await.expect("it gives up");
+    let end = timeout(WAIT_MAX, broker.wait()).await.expect("it gives up");
     let reason = end.unwrap_err().to_string();
     assert!(reason.contains("knows broker 1: its disk was wiped"), "{reason}");
     cluster.stop_all().await;
@@ -198,7 +198,7 @@ async fn another_list_is_refused_with_the_reason() {
     cluster.seat(3).config.initial_brokers.push(other);
     cluster.start_broker(3).await;
     let broker = cluster.seat(3).broker.take().unwrap();
-    let end = timeout(PATIENCE, broker.wait()).await.expect("it gives up");
+    let end = timeout(WAIT_MAX, broker.wait()).await.expect("it gives up");
     let reason = end.unwrap_err().to_string();
     assert!(reason.contains("all must have the same list"), "{reason}");
     cluster.stop_all().await;
@@ -252,7 +252,7 @@ async fn health_tells_a_missing_broker_from_a_missing_quorum() {
             if health.status() == status {
                 return health;
             }
-            assert!(begun.elapsed() < PATIENCE, "{health:?}");
+            assert!(begun.elapsed() < WAIT_MAX, "{health:?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };

@@ -22,7 +22,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tonic::{Code, Status};
 
-use crate::cluster::{Cluster, PATIENCE, create_topic};
+use crate::cluster::{Cluster, WAIT_MAX, create_topic};
 use crate::records::{Produce, all, batch, fetch, from};
 
 fn code(status: &Status) -> ErrorCode {
@@ -261,7 +261,7 @@ async fn health_counts_every_partition_that_is_unwell_and_names_no_more_than_the
         if health.under_replicated_count == PARTITIONS {
             break health;
         }
-        assert!(begun.elapsed() < PATIENCE, "{}", health.summary);
+        assert!(begun.elapsed() < WAIT_MAX, "{}", health.summary);
     };
     assert_eq!(health.leaderless_count, PARTITIONS);
     let named = [&health.leaderless, &health.under_replicated].map(Vec::len);

@@ -8,7 +8,7 @@ use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::trim_partitions_result::Result as Trimmed;
 use tidelog_proto::v1::{SeekGroupRequest, SeekTarget, TrimPartitionsItem, TrimPartitionsRequest};
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_MAX};
 use crate::records::{Produce, batch, read_all};
 
 /// A sample: labels and value.
@@ -78,7 +78,7 @@ impl Cluster {
             if wanted(&page) {
                 return;
             }
-            assert!(begun.elapsed() < PATIENCE, "{page:#?}");
+            assert!(begun.elapsed() < WAIT_MAX, "{page:#?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -91,7 +91,7 @@ impl Cluster {
             if wanted(&pages) {
                 return pages.into();
             }
-            assert!(begun.elapsed() < PATIENCE, "{pages:#?}");
+            assert!(begun.elapsed() < WAIT_MAX, "{pages:#?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }

@@ -16,7 +16,7 @@ use tidelog_types::ErrorCode;
 use tidelog_types::batch::{Builder, Codec, NewRecord};
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_MAX};
 use crate::records::{Produce, batch, fetch, from, read_all, values};
 
 fn code(error: &Error) -> ErrorCode {
@@ -106,7 +106,7 @@ async fn a_resent_batch_gets_its_first_offset_after_a_change_of_leader() {
     let resent = loop {
         match produce.put("orders", 0, batch(&["a", "b"], producer(0))).await {
             Ok(appended) => break appended,
-            Err(error) => assert!(error.retriable && begun.elapsed() < PATIENCE, "{error}"),
+            Err(error) => assert!(error.retriable && begun.elapsed() < WAIT_MAX, "{error}"),
         }
     };
     assert_eq!((resent.base_offset, resent.duplicate), (0, true));
@@ -167,7 +167,7 @@ async fn a_fetch_sends_as_far_as_credit_goes_and_follows() {
     let mut open = from("orders", 0, 3, 0);
     (open.max_wait_ms, open.max_bytes) = (100, 1);
     let (credit, mut answers) = fetch(cluster.log(1).await, open).await.unwrap();
-    let mut next = async || timeout(PATIENCE, answers.next()).await.unwrap().unwrap().unwrap();
+    let mut next = async || timeout(WAIT_MAX, answers.next()).await.unwrap().unwrap().unwrap();
     let first = next().await;
     assert_eq!((first.next_offset, first.high_watermark, first.batches.len()), (3, 10, 0));
     let second = next().await;
@@ -305,7 +305,7 @@ async fn read_from_leader(cluster: &Cluster, by: u32, topic: &str) -> Vec<(u64, 
         let leader = cluster.leader(by, topic, 0).await;
         match read_all(cluster.log(leader).await, topic, 0).await {
             Ok(found) => return found,
-            Err(status) => assert!(begun.elapsed() < PATIENCE, "{status}"),
+            Err(status) => assert!(begun.elapsed() < WAIT_MAX, "{status}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

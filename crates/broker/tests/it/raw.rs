@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cluster::PATIENCE;
+use crate::cluster::WAIT_MAX;
 
 /// What an HTTP/2 client sends first.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -172,7 +172,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Raw<S> {
         for ping in [b"settled?", b"and now?"] {
             self.send(PING, 0, 0, ping).await.unwrap();
             loop {
-                let frame = timeout(PATIENCE, self.frame()).await.unwrap().unwrap();
+                let frame = timeout(WAIT_MAX, self.frame()).await.unwrap().unwrap();
                 if frame.kind == PING && frame.flags & ACK != 0 && frame.payload == ping {
                     break;
                 }

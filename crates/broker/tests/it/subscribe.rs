@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_MAX};
 
 /// How long to wait before concluding that no message will arrive. Delivery normally takes
 /// milliseconds.
@@ -49,7 +49,7 @@ impl Subscriber {
     }
 
     async fn news(&mut self) -> News {
-        let next = timeout(PATIENCE, self.responses.message()).await.expect("news in time");
+        let next = timeout(WAIT_MAX, self.responses.message()).await.expect("news in time");
         next.unwrap().expect("the stream goes on").response.unwrap()
     }
 
@@ -259,7 +259,7 @@ async fn reads_that_wait_at_another_broker_hold_up_nobody_else() {
     let wrote = timeout(Duration::from_secs(5), produce(&cluster, partition, 1)).await;
     wrote.expect("a write is not behind reads that wait");
     let mut got = 0;
-    while let Some(read) = timeout(PATIENCE, reads.next()).await.expect("all are answered") {
+    while let Some(read) = timeout(WAIT_MAX, reads.next()).await.expect("all are answered") {
         match read {
             Ok(read) => got += read.into_inner().records.len(),
             // All reads need a permit at the same moment, so some are rejected.
@@ -333,7 +333,7 @@ async fn a_subscription_that_is_given_up_while_it_joins_leaves_no_member() {
             let request = DescribeGroupRequest { group_id: format!("g{ms}") };
             match client.describe_group(request).await {
                 Ok(group) if !group.get_ref().members.is_empty() => {
-                    assert!(begun.elapsed() < PATIENCE, "still there: {group:?}");
+                    assert!(begun.elapsed() < WAIT_MAX, "still there: {group:?}");
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
                 _ => break,
@@ -347,7 +347,7 @@ async fn a_subscription_that_is_given_up_while_it_joins_leaves_no_member() {
 async fn a_subscription_that_asks_for_nothing_is_closed() {
     let mut cluster = Cluster::start(1).await;
     let mut client = GroupServiceClient::new(cluster.channel(1).await);
-    let refused = timeout(PATIENCE, client.subscribe(pending())).await.expect("an end in time");
+    let refused = timeout(WAIT_MAX, client.subscribe(pending())).await.expect("an end in time");
     let error = Error::from_status(&refused.unwrap_err()).unwrap();
     assert_eq!(error.error_code(), Ok(ErrorCode::RequestTimedOut));
     cluster.stop_all().await;
@@ -363,7 +363,7 @@ async fn a_group_that_began_at_the_end_skips_nothing_between_two_streams() {
     let request = SubscribeRequest { request: Some(Ask::Open(open.clone())) };
     let mut client = GroupServiceClient::new(cluster.channel(1).await);
     let mut first = client.subscribe(tokio_stream::iter([request])).await.unwrap().into_inner();
-    while timeout(PATIENCE, first.message()).await.unwrap().unwrap().is_some() {}
+    while timeout(WAIT_MAX, first.message()).await.unwrap().unwrap().is_some() {}
 
     let topics = vec![NewPartitions { topic: "orders".to_owned(), partitions: 2 }];
     let request = CreatePartitionsRequest { topics, ..CreatePartitionsRequest::default() };

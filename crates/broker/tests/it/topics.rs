@@ -7,7 +7,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_types::ErrorCode;
 
-use crate::cluster::{Cluster, PATIENCE, create_topic};
+use crate::cluster::{Cluster, WAIT_MAX, create_topic};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_changed_and_seen_through_any_broker() {
@@ -90,7 +90,7 @@ async fn topics_are_changed_and_seen_through_any_broker() {
                 .any(|entry| entry.unwrap().file_name().to_string_lossy().starts_with(&id))
         };
         while left() {
-            assert!(begun.elapsed() < PATIENCE, "broker {broker} keeps a deleted topic");
+            assert!(begun.elapsed() < WAIT_MAX, "broker {broker} keeps a deleted topic");
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }
@@ -111,7 +111,7 @@ async fn a_broker_without_news_calls_no_topic_unknown() {
     let error = loop {
         match described(&cluster, "news").await {
             Ok(result) => break refusal(result),
-            Err(status) => assert!(begun.elapsed() < PATIENCE, "{status}"),
+            Err(status) => assert!(begun.elapsed() < WAIT_MAX, "{status}"),
         }
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     };

@@ -15,7 +15,7 @@ use tidelog_types::ErrorCode;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_MAX};
 use crate::connections::A_WHILE;
 use crate::records::{Produce, batch};
 
@@ -119,7 +119,7 @@ async fn produce_stream_is_not_read_while_too_many_of_its_batches_are_unanswered
     cluster.metadata(1).await.list_topics(ListTopicsRequest::default()).await.unwrap();
     let mut other = Produce::open(cluster.log(1).await).await;
     other.requests.send(request(0)).await.unwrap();
-    timeout(PATIENCE, async {
+    timeout(WAIT_MAX, async {
         while cluster.metric(1, "tidelog_in_flight_bytes").await / batch.len() as u64 == taken {}
     })
     .await
@@ -129,13 +129,13 @@ async fn produce_stream_is_not_read_while_too_many_of_its_batches_are_unanswered
     valve.release();
     let mut next: Vec<u64> = (0..u64::from(PARTITIONS)).collect();
     for _ in 0..sent {
-        let (id, answer) = timeout(PATIENCE, produce.answer()).await.expect("an answer");
+        let (id, answer) = timeout(WAIT_MAX, produce.answer()).await.expect("an answer");
         answer.unwrap();
         let expected = &mut next[(id % u64::from(PARTITIONS)) as usize];
         assert_eq!(id, *expected);
         *expected += u64::from(PARTITIONS);
     }
-    timeout(PATIENCE, other.answer()).await.expect("an answer").1.unwrap();
+    timeout(WAIT_MAX, other.answer()).await.expect("an answer").1.unwrap();
     cluster.stop_all().await;
 }
 
@@ -167,20 +167,20 @@ async fn calls_with_structured_records_beyond_the_limit_are_told_to_come_back() 
     let calls = (0..limits::RECORDS_CALLS_MAX + BEYOND).map(|_| produce());
     let mut calls: FuturesUnordered<_> = calls.collect();
     for _ in 0..BEYOND {
-        let answer = timeout(PATIENCE, calls.next()).await.expect("a refusal comes at once");
+        let answer = timeout(WAIT_MAX, calls.next()).await.expect("a refusal comes at once");
         assert_told(&answer.unwrap().unwrap_err());
     }
     assert!(timeout(A_WHILE, calls.next()).await.is_err(), "the others have their places");
-    assert_told(&timeout(PATIENCE, fetch()).await.unwrap().unwrap_err());
+    assert_told(&timeout(WAIT_MAX, fetch()).await.unwrap().unwrap_err());
 
     valve.release();
     let mut written = 0;
-    while let Some(answer) = timeout(PATIENCE, calls.next()).await.expect("every call ends") {
+    while let Some(answer) = timeout(WAIT_MAX, calls.next()).await.expect("every call ends") {
         answer.unwrap();
         written += 1;
     }
     assert_eq!(written, limits::RECORDS_CALLS_MAX);
-    let read = timeout(PATIENCE, fetch()).await.unwrap().unwrap().into_inner();
+    let read = timeout(WAIT_MAX, fetch()).await.unwrap().unwrap().into_inner();
     assert_eq!(read.records.len(), 1 + written);
     cluster.stop_all().await;
 }

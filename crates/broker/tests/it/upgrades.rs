@@ -12,7 +12,7 @@ use tidelog_proto::v1::{
 use tidelog_types::{ErrorCode, FeatureLevel, FeatureLevels};
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE, free_ports};
+use crate::cluster::{Cluster, WAIT_MAX, free_ports};
 
 /// The environment of a build that supports levels `min` to `max`.
 fn build(config: &Config, min: u32, max: u32) -> Environment {
@@ -57,7 +57,7 @@ async fn described(cluster: &Cluster, by: u32) -> DescribeClusterResponse {
 async fn shows(cluster: &Cluster, by: u32, level: u32) {
     let begun = std::time::Instant::now();
     while described(cluster, by).await.feature_level != level {
-        assert!(begun.elapsed() < PATIENCE, "broker {by} does not show level {level}");
+        assert!(begun.elapsed() < WAIT_MAX, "broker {by} does not show level {level}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -76,7 +76,7 @@ async fn finalize(
 
 /// Waits for a broker to exit, and returns its error message.
 async fn reason(broker: &Broker) -> String {
-    let end = timeout(PATIENCE, broker.wait()).await.expect("it gives up");
+    let end = timeout(WAIT_MAX, broker.wait()).await.expect("it gives up");
     let reason = end.unwrap_err().to_string();
     assert!(!reason.contains('\n'), "{reason}");
     reason

@@ -7,7 +7,7 @@ use tidelog_proto::v1::{ListTopicsRequest, ProduceRequest};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_MAX};
 use crate::raw::{FLOW_CONTROL_ERROR, GOAWAY, HEADERS, INITIAL_WINDOW_SIZE, RST_STREAM, Raw};
 use crate::records::{Produce, batch};
 
@@ -57,7 +57,7 @@ async fn client_that_never_reads_fills_its_windows_and_is_cut_off_beyond_them() 
     assert_eq!(greedy.room(0), 0);
     assert!(greedy.room(5) > 0);
     greedy.data(5, b"x").await;
-    let frames = timeout(PATIENCE, greedy.until_closed()).await.expect("it is closed");
+    let frames = timeout(WAIT_MAX, greedy.until_closed()).await.expect("it is closed");
     let goodbye = frames.iter().find(|frame| frame.kind == GOAWAY).expect("with a reason");
     assert_eq!(goodbye.goodbye(), FLOW_CONTROL_ERROR);
 

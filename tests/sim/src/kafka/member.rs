@@ -14,7 +14,7 @@ use super::consumer_protocol::ConsumerProtocol;
 use super::coordinator::Coordinator;
 use super::fetcher::Fetcher;
 use crate::dice::Dice;
-use crate::grouping::{PATIENCE, REGISTER, WORKERS};
+use crate::grouping::{REGISTER, WAIT_MAX, WORKERS};
 use crate::history::Shown;
 use crate::workload::{Failure, Stage, now};
 
@@ -82,7 +82,7 @@ impl Stage {
                 }
             };
             let invoked = now();
-            let shown = timeout(PATIENCE, read).await.unwrap_or(Shown::Unknown);
+            let shown = timeout(WAIT_MAX, read).await.unwrap_or(Shown::Unknown);
             self.record_register_call(partition, None, invoked, shown);
         }
         Ok(())

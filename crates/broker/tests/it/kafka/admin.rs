@@ -17,7 +17,7 @@ use tidelog_kafka::{Call, Uuid, code, decode_response, encode_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cluster::{Cluster, PATIENCE, free_ports};
+use crate::cluster::{Cluster, WAIT_MAX, free_ports};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -134,7 +134,7 @@ impl Kafka {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, done).await.unwrap();
+        tokio::time::timeout(WAIT_MAX, done).await.unwrap();
     }
 
     /// The partitions of `orders` that a broker hosts.

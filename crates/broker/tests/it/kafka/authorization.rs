@@ -78,7 +78,7 @@ async fn every_api_is_denied_or_reveals_nothing() {
         while walk.0.call(9, &commit).await.topics[0].partitions[0].error_code != code::NONE {}
         while walk.0.call(5, &ListGroupsRequest::default()).await.groups.is_empty() {}
     };
-    tokio::time::timeout(crate::cluster::PATIENCE, committed).await.unwrap();
+    tokio::time::timeout(crate::cluster::WAIT_MAX, committed).await.unwrap();
     switch.0.store(true, Ordering::Relaxed);
 
     assert_eq!(walk.0.call(12, &MetadataRequest::default()).await.topics, []);

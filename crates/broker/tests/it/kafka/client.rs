@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, PATIENCE, Seat};
+use crate::cluster::{Cluster, Seat, WAIT_MAX};
 
 pub(super) const TOPIC: &str = "orders";
 
@@ -73,7 +73,7 @@ impl Client {
 
     /// Reads the next response, which must have this correlation id.
     pub(super) async fn receive<C: Call>(&mut self, version: i16, id: i32) -> C::Response {
-        let size = timeout(PATIENCE, self.stream.read_i32()).await.unwrap().unwrap();
+        let size = timeout(WAIT_MAX, self.stream.read_i32()).await.unwrap().unwrap();
         let mut frame = vec![0; size as usize];
         self.stream.read_exact(&mut frame).await.unwrap();
         let (received, response) = decode_response(version, frame.into()).unwrap();
@@ -100,7 +100,7 @@ impl Client {
 
     /// Asserts that the broker closes the connection without a response.
     pub(super) async fn expect_close(mut self) {
-        let read = timeout(PATIENCE, self.stream.read(&mut [0])).await.unwrap();
+        let read = timeout(WAIT_MAX, self.stream.read(&mut [0])).await.unwrap();
         assert!(matches!(read, Ok(0) | Err(_)), "the broker responded");
     }
 }

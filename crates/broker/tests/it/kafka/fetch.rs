@@ -10,7 +10,7 @@ use tidelog_types::Timestamp;
 use tidelog_types::batch::{Builder, Codec, NewRecord};
 
 use super::client::{Client, TOPIC, fetch_request, metadata_request, offsets, start};
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_MAX};
 use crate::records::batch;
 
 /// A broker whose partitions each have three batches of two records. Also returns a batch's size.
@@ -68,7 +68,7 @@ async fn only_the_first_batch_of_a_response_exceeds_a_size_limit() {
 async fn long_poll_returns_when_any_partition_has_records_or_one_is_full() {
     let (cluster, mut client, size) = filled(2).await;
     // The client gives up before this wait ends.
-    let max_wait_ms = 2 * PATIENCE.as_millis() as i32;
+    let max_wait_ms = 2 * WAIT_MAX.as_millis() as i32;
     let request = FetchRequest { min_bytes: 1, max_wait_ms, ..fetch_request(&[6, 6]) };
     let id = client.send(12, &request).await;
     Client::connect(&cluster, 1).await.produce(1, batch(&["c"], None)).await;
@@ -91,7 +91,7 @@ async fn polling_leaves_idle_partitions_quiesced() {
             client.fetch(&request).await;
         }
     };
-    tokio::time::timeout(PATIENCE, quiesced).await.expect("the partitions quiesce");
+    tokio::time::timeout(WAIT_MAX, quiesced).await.expect("the partitions quiesce");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,7 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{Cluster, PATIENCE, free_ports};
+use crate::cluster::{Cluster, WAIT_MAX, free_ports};
 
 const GROUP: &str = "billing";
 
@@ -66,7 +66,7 @@ impl Kafka {
             let port = self.coordinator().await.port as u16;
             match send(port, version, request).await {
                 Some(response) if error(&response) != code::NOT_COORDINATOR => return response,
-                _ => assert!(begun.elapsed() < PATIENCE, "the coordinator does not answer"),
+                _ => assert!(begun.elapsed() < WAIT_MAX, "the coordinator does not answer"),
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -81,7 +81,7 @@ impl Kafka {
                 Some(found) => assert_eq!(found.error_code, code::COORDINATOR_NOT_AVAILABLE),
                 None => {}
             }
-            assert!(begun.elapsed() < PATIENCE, "the group has no coordinator");
+            assert!(begun.elapsed() < WAIT_MAX, "the group has no coordinator");
         }
         unreachable!("the cluster has a broker")
     }
@@ -189,7 +189,7 @@ async fn send<C: Call>(port: u16, version: i16, request: &C) -> Option<C::Respon
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.ok()?;
     let mut frame = encode_request(1, version, "test", request);
     stream.write_all(&frame.copy_to_bytes(frame.remaining())).await.ok()?;
-    let size = timeout(PATIENCE, stream.read_u32()).await.unwrap().ok()?;
+    let size = timeout(WAIT_MAX, stream.read_u32()).await.unwrap().ok()?;
     let mut body = vec![0; size as usize];
     stream.read_exact(&mut body).await.ok()?;
     Some(decode_response(version, body.into()).unwrap().1)
@@ -238,7 +238,7 @@ async fn a_leader_that_sends_heartbeats_but_no_assignment_is_removed() {
     let leader = kafka.join(3, "", None, 60_000).await;
     let begun = Instant::now();
     while kafka.heartbeat(&leader).await == code::NONE {
-        assert!(begun.elapsed() < PATIENCE);
+        assert!(begun.elapsed() < WAIT_MAX);
         sleep(Duration::from_millis(100)).await;
     }
     let describe = DescribeGroupsRequest { groups: vec![GROUP.into()], ..Default::default() };

@@ -10,7 +10,7 @@ use super::client::{
     Client, TOPIC, fetch_request, metadata_request, only_partition, produce_request, start,
     start_seat,
 };
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, WAIT_MAX};
 use crate::records::batch;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,7 +60,7 @@ async fn stopped_broker_leaves_the_broker_list_and_the_isr() {
             }
         }
     };
-    let (controller, mut partition) = tokio::time::timeout(PATIENCE, without_it).await.unwrap();
+    let (controller, mut partition) = tokio::time::timeout(WAIT_MAX, without_it).await.unwrap();
     partition.isr_nodes.sort_unstable();
     assert_eq!(
         (controller, partition.replica_nodes.len(), partition.isr_nodes),

@@ -331,8 +331,8 @@ impl Shared {
         let mut problem = None;
         for voter in voters.iter().filter(|voter| **voter != self.config.node) {
             let damaged = Arc::clone(log);
-            let mending = self.blocking(move || damaged.repair_segment(segment)).await??;
-            match self.repair_segment_from(mending, log.group(), *voter).await {
+            let repair = self.blocking(move || damaged.repair_segment(segment)).await??;
+            match self.repair_segment_from(repair, log.group(), *voter).await {
                 Ok(aside) => return Ok(aside),
                 // Report "deleted" only if every voter says so. Another voter may still have the
                 // entries.
@@ -346,34 +346,34 @@ impl Shared {
 
     async fn repair_segment_from(
         &self,
-        mut mending: SegmentRepair,
+        mut repair: SegmentRepair,
         group: RaftGroupId,
         voter: NodeId,
     ) -> Result<PathBuf, RepairError> {
-        while !mending.wanted().is_empty() {
-            let wanted = mending.wanted();
+        while !repair.wanted().is_empty() {
+            let wanted = repair.wanted();
             let peer = self.peers.get(voter);
             let mut reading = LogStream::open(&peer, group, wanted.start, Some(wanted.end)).await?;
-            self.check_source_compacted(&mending, group, voter, &reading)?;
+            self.check_source_compacted(&repair, group, voter, &reading)?;
             while let Some(entries) = reading.next().await? {
-                let push = move || mending.push(&entries).map(|()| mending);
-                mending = self.blocking(push).await??;
+                let push = move || repair.push(&entries).map(|()| repair);
+                repair = self.blocking(push).await??;
             }
-            if mending.wanted() == wanted {
+            if repair.wanted() == wanted {
                 return Err(RepairError::NoHelp(format!(
                     "the replica on node {voter} does not have log entry {}",
                     wanted.start
                 )));
             }
         }
-        Ok(self.blocking(move || mending.finish()).await??)
+        Ok(self.blocking(move || repair.finish()).await??)
     }
 
     /// Rejects a source replica that is not compacted far enough. Its entries could bring back keys
     /// whose tombstones we have already removed.
     fn check_source_compacted(
         &self,
-        mending: &SegmentRepair,
+        repair: &SegmentRepair,
         group: RaftGroupId,
         voter: NodeId,
         reading: &LogStream,
@@ -382,7 +382,7 @@ impl Shared {
             Some(Kind::Partition(partition)) => {
                 let goal = partition.progress.borrow().compaction;
                 let mature = goal.mature.map_or(goal.tombstones_to, |mature| mature.offset);
-                mature.min(mending.end_offset())
+                mature.min(repair.end_offset())
             }
             _ => return Ok(()),
         };

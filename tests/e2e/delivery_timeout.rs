@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::command::tidelog;
-use crate::stage::{PATIENCE, Stage, TOPIC};
+use crate::stage::{Stage, TOPIC, WAIT_MAX};
 
 /// The timeout given on the command line.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,5 +38,5 @@ async fn produce_gives_up_after_the_timeout_that_it_was_given() {
     assert!(took >= TIMEOUT - Duration::from_millis(100) && took < LONG, "{took:?}");
 
     stage.start_all().await;
-    stage.cluster.ready(PATIENCE).await.unwrap();
+    stage.cluster.ready(WAIT_MAX).await.unwrap();
 }
