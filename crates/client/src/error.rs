@@ -27,7 +27,7 @@ pub enum Error {
         reason: String,
     },
     /// A broker did not respond in time.
-    #[error("broker {address} did not respond within {} ms", .after.as_millis())]
+    #[error("{} did not respond within {} ms", broker(.address), .after.as_millis())]
     TimedOut {
         /// The broker's address, or `any` if the request was not for a particular broker.
         address: String,
@@ -271,5 +271,20 @@ fn broker(address: &str) -> String {
     match address {
         crate::cluster::ANY_BROKER => "a broker".to_owned(),
         address => format!("broker {address}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeout_names_a_broker_only_if_the_request_had_one() {
+        let text = |address: &str| {
+            Error::TimedOut { address: address.to_owned(), after: Duration::from_secs(1) }
+                .to_string()
+        };
+        assert_eq!(text(crate::cluster::ANY_BROKER), "a broker did not respond within 1000 ms");
+        assert_eq!(text("h:1"), "broker h:1 did not respond within 1000 ms");
     }
 }
