@@ -1,7 +1,7 @@
 //! Malformed and oversized requests are rejected with an error code, and the broker keeps running.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, TcpStream};
 use std::time::Duration;
 
 use rand::Rng;
@@ -10,7 +10,7 @@ use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on, until};
 
 /// The limit on a broker's resident memory in these tests.
 const RESIDENT_BYTES_MAX: u64 = 512 << 20;
@@ -42,6 +42,36 @@ async fn garbage_on_any_port_harms_nobody() {
     drop(silent);
     unharmed(&mut stage).await;
     stage.audit(load, &acks).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_bad_kafka_request_closes_its_connection_with_one_log_line() {
+    let mut stage = Stage::with(1, |_| ()).await;
+    let address = format!("127.0.0.1:{}", tidelog::local::free_ports(1).unwrap()[0]);
+    let variable = ("TIDELOG_LISTENER_KAFKA_BIND".to_owned(), address.clone());
+    stage.cluster.broker_mut(1).set_variables([variable].into());
+    stage.start_all().await;
+    let metadata_v1: &[u8] = &[0, 3, 0, 1, 0, 0, 0, 7, 0, 0];
+    let malformed = vec![0, 0, 0, 2, 0, 3];
+    let truncated = [&[0, 0x40, 0, 0], metadata_v1].concat();
+    let oversized = vec![0x7f, 0xff, 0xff, 0xff];
+    let huge_array = [&[0, 0, 0, 14], metadata_v1, &[0x7f, 0xff, 0xff, 0xff]].concat();
+    for frame in [malformed, truncated, oversized, huge_array] {
+        let mut stream = TcpStream::connect(&address).unwrap();
+        let peer = format!("peer={} ", stream.local_addr().unwrap());
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+        stream.write_all(&frame).unwrap();
+        let _ = stream.shutdown(Shutdown::Write);
+        assert_eq!(stream.read(&mut [0]).unwrap(), 0, "the broker sends no response");
+        let lines = || {
+            let log = std::fs::read_to_string(stage.cluster.broker(1).log()).unwrap();
+            Vec::from_iter(log.lines().filter(|line| line.contains(&peer)).map(str::to_owned))
+        };
+        until("the broker logs the request", async || !lines().is_empty()).await;
+        let lines = lines();
+        assert!(matches!(&lines[..], [line] if line.contains("after a bad request")), "{lines:?}");
+    }
+    unharmed(&mut stage).await;
 }
 
 /// Writes `bytes` and reads any response, ignoring errors.
