@@ -28,8 +28,8 @@ const LINGER: Duration = Duration::from_millis(250);
 /// How long the Raft node may take to shut down in the background after its broker is dropped.
 const DROP_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Client streams get the shutdown timeout divided by this number to end. The broker first uses the
-/// rest of the timeout to transfer its leaderships.
+/// The last `1 / STREAMS_SHARE` of the shutdown timeout is reserved for client streams to end.
+/// Before that, the broker transfers its partition leaderships.
 const STREAMS_SHARE: u32 = 4;
 
 /// The bound and advertised addresses of a listener.
@@ -95,9 +95,9 @@ impl Broker {
     /// Starts a broker: locks its data directory, binds its ports and starts looking for its
     /// cluster.
     ///
-    /// The search continues in the background without a timeout, and [`Broker::wait`] reports if it
-    /// fails. A broker without an id waits for the cluster to assign one before this returns, and
-    /// serves only HTTP meanwhile.
+    /// The broker keeps looking for its cluster in the background, without a timeout. If that
+    /// fails, [`Broker::wait`] returns the error. If the broker has no id yet, this function waits
+    /// until the cluster assigns one, and only the HTTP listener is served meanwhile.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -180,8 +180,8 @@ impl Broker {
     /// # Errors
     /// See [`RunError`].
     pub async fn wait(&self) -> Result<(), RunError> {
-        // Ignore an error here: it means that the broker's background task has ended, and the
-        // task's join handle gives the reason below.
+        // An error here only means that the broker's background task has ended. Ignore it, because
+        // awaiting that task below gives the reason.
         let _ = self.ended.clone().wait_for(|ended| *ended).await;
         match self.take_main_task() {
             // An earlier call of `wait` already returned the reason why the broker stopped.
@@ -230,13 +230,15 @@ impl Broker {
     }
 
     /// Ends the clients' streams and aborts the background tasks. The returned future stops the
-    /// Raft node if it is still running, as it is when the broker has not finished starting.
+    /// Raft node if it is still running, which happens when a broker is stopped while it is
+    /// starting.
     fn end_tasks(&self) -> impl Future<Output = ()> + Send + use<> {
         self.core.end_streams();
         let main_task = self.take_main_task().inspect(JoinHandle::abort);
         let core = Arc::clone(&self.core);
         async move {
-            // Wait for the task first, because it may be about to open the Raft node.
+            // Wait for the aborted task to end before stopping the Raft node, because the task may
+            // be about to open that node.
             if let Some(main_task) = main_task {
                 drop(main_task.await);
             }
@@ -252,7 +254,7 @@ impl Broker {
 impl Drop for Broker {
     fn drop(&mut self) {
         let ended = self.end_tasks();
-        // This does nothing if `stop` has already shut the node down.
+        // Shut the Raft node down in the background. This has no effect if `stop` already did.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(self.core.shut_down(DROP_SHUTDOWN_TIMEOUT).then(|()| ended));
         }

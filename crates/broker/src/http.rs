@@ -35,8 +35,8 @@ pub(crate) async fn serve(core: Option<Arc<Core>>, listener: &mut dyn Listener) 
             .serve_connection(TokioIo::new(io), TowerToHyperService::new(router(state)));
         connections.spawn(async move {
             // Limit the connection's lifetime. Otherwise a client that never reads its response
-            // would forever count against the limits on connections and on `/metrics` responses in
-            // memory.
+            // could forever hold one of the limited connections, and one of the limited `/metrics`
+            // responses.
             match timeout(limits::HTTP_CONNECTION_TIMEOUT, connection).await {
                 Ok(Ok(())) => {}
                 Ok(Err(err)) => debug!(%err, "HTTP connection failed"),
@@ -67,8 +67,8 @@ struct Connection {
     core: Option<Arc<Core>>,
     /// Limits how many `/metrics` responses (pages) are in memory at once, across all connections.
     pages: Arc<Semaphore>,
-    /// This connection's permit from `pages`. It is held until the connection closes, because only
-    /// then is the metrics page certain to be freed.
+    /// This connection's permit to hold a `/metrics` response in memory. The permit is kept until
+    /// the connection closes, because only then has the response certainly been freed.
     page: OnceLock<OwnedSemaphorePermit>,
 }
 

@@ -153,9 +153,9 @@ apis! {
 }
 
 impl ApiKey {
-    /// The versions that `ApiVersions` lists. It lists `Produce` from version 0, although the
-    /// oldest versions are not served, because older releases of librdkafka would otherwise stop
-    /// compressing (KAFKA-18659).
+    /// The versions that an `ApiVersions` response lists for this API. For `Produce`, the range
+    /// starts at version 0, although Tidelog doesn't serve the oldest versions. Older releases of
+    /// librdkafka stop compressing if version 0 is not listed (KAFKA-18659).
     #[must_use]
     pub const fn advertised_versions(self) -> RangeInclusive<i16> {
         match self {

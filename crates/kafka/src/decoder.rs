@@ -140,8 +140,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Reads the tagged fields at the end of a struct. `field` gets each tag, with the decoder
-    /// limited to that field's bytes, and may ignore it.
+    /// Reads the tagged fields at the end of a struct. Calls `field` for each one, with its tag and
+    /// a decoder that can read only that field's bytes. The callback may leave a field unread.
     pub(crate) fn tagged_fields(
         &mut self,
         field: &mut dyn FnMut(u32, &mut Self) -> Result<(), DecodeError>,

@@ -98,7 +98,8 @@ impl Encoder {
         }
     }
 
-    /// Encodes the value of a tagged field on its own, because its size precedes it.
+    /// Encodes the value of a tagged field into a separate buffer, because the value's size must be
+    /// written before the value.
     pub(crate) fn tagged_value(&self, write: &dyn Fn(&mut Self)) -> Bytes {
         let mut value = Self { version: self.version, is_flexible: true, ..Self::default() };
         write(&mut value);

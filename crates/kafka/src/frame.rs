@@ -133,8 +133,9 @@ pub fn decode_response<M: Message>(version: i16, frame: Bytes) -> Result<(i32, M
     Ok((correlation_id, M::read(&mut from)?))
 }
 
-/// Whether the API's response header has tagged fields in flexible versions. That of `ApiVersions`
-/// never does, because a client must read it before it knows the broker's versions (KIP-511).
+/// Whether the API's response header has tagged fields in flexible versions (KIP-482). The
+/// `ApiVersions` response header never has them, because a client must read it before it knows
+/// which versions the broker supports (KIP-511).
 fn has_header_tags(api: ApiKey) -> bool {
     api != ApiKey::ApiVersions
 }

@@ -21,13 +21,14 @@ pub trait Struct: Wire {}
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub u128);
 
-/// Record batches, as chunks that are sent one after the other. Null is read as empty, and never
-/// written, because librdkafka cannot read it (KAFKA-18646).
+/// Record batches, as chunks that are sent one after the other. A null field is decoded as empty.
+/// The encoder never writes null, because librdkafka cannot read it (KAFKA-18646).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Records(pub Vec<Bytes>);
 
 impl Records {
-    /// The batches in one piece. A decoded value has at most one chunk, which is not copied.
+    /// Joins the chunks into one buffer. This copies nothing for a decoded value, which has at most
+    /// one chunk.
     #[must_use]
     pub fn into_bytes(mut self) -> Bytes {
         if self.0.len() == 1 { self.0.remove(0) } else { self.0.concat().into() }

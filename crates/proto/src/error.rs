@@ -33,8 +33,8 @@ impl Error {
             retriable: matches!(code.kind(), Kind::Retry | Kind::Redirect),
             leader: None,
             retry_after_ms: 0,
-            // After a timeout, the request may have taken effect. For other codes, the caller says
-            // so with `with_maybe_written`.
+            // A request that timed out may have taken effect. For any other code, the caller sets
+            // this flag with `with_maybe_written` if it applies.
             maybe_written: code == ErrorCode::RequestTimedOut,
         }
     }

@@ -57,8 +57,8 @@ pub use error::UnknownCode;
 /// The protocol version, as in the package name `tidelog.v1`.
 pub const PROTOCOL: u32 = 1;
 
-/// The response header with which a broker that is not ready marks its descriptions of the cluster.
-/// They may be out of date, so a client should prefer another broker's response.
+/// A broker that is not ready adds this header to responses that describe the cluster. Such a
+/// response may be out of date, so a client should prefer another broker's response.
 pub const NOT_READY_HEADER: &str = "tidelog-not-ready";
 
 /// The descriptors of the public services: an encoded `google.protobuf.FileDescriptorSet`.

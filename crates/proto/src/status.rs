@@ -12,9 +12,10 @@ use crate::v1::Error;
 
 const TYPE_URL: &str = "type.googleapis.com/tidelog.v1.Error";
 
-// Error messages can quote user input, and standard gRPC clients drop a status whose trailers
-// exceed 8 KiB, so both texts are truncated. The trailers hold the status's short summary twice
-// (percent-encoded and in base64) and the error's full message once.
+// A gRPC status carries two texts: a short summary and the error's full message. Both can quote
+// user input, so both are truncated, because standard gRPC clients drop a status whose trailers
+// exceed 8 KiB. The limits allow for the summary being sent twice: percent-encoded in
+// `grpc-message`, and in base64 in the status details. The full message is sent once.
 const SUMMARY_BYTES_MAX: usize = 512;
 const MESSAGE_BYTES_MAX: usize = 3 << 10;
 

@@ -151,8 +151,8 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads the version byte and checks that it is in `1..=known`. `what` names the value in
-    /// errors.
+    /// Reads the version byte and checks that it is in `1..=known`. `what` is the name that error
+    /// messages use for the data being decoded, such as "metadata snapshot".
     pub(crate) fn new(what: &'static str, known: u8, bytes: &'a [u8]) -> Result<Self, DecodeError> {
         match bytes.split_first() {
             Some((&version, rest)) if (1..=known).contains(&version) => {

@@ -2,13 +2,12 @@
 //! partially received messages.
 //!
 //! HTTP/2 delivers a message in frames, which are buffered until the last one arrives. A client
-//! that only starts messages could exhaust the broker's memory without sending one valid request.
-//! So buffered bytes are reserved from `limits.receive_bytes`, and a call fails if the budget is
-//! exhausted or its message takes too long.
+//! that starts many messages and never finishes them could exhaust the broker's memory. So the
+//! buffered bytes count against the memory budget `limits.receive_bytes`. A call fails if the
+//! budget is exhausted or if its message takes too long to arrive.
 //!
-//! A response holds memory too, until HTTP/2 has sent it. If the service that built a large
-//! response did not reserve memory for it, the response counts against `limits.receive_bytes` while
-//! it waits for the client to read it.
+//! A large response also holds memory until the client has read it. It counts against the same
+//! budget, unless the gRPC service that built it has already reserved memory for it.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -29,8 +28,8 @@ use tower::Service;
 
 use tidelog_core::{Budget, Core, Reservation, exhausted, limits};
 
-/// The methods with streaming requests, which may idle between messages. All other requests must
-/// end after one message.
+/// The gRPC methods that take a stream of requests. Their clients may stay idle between messages.
+/// For all other methods, the client must send one message and then end the request.
 const STREAMS: [&str; 4] = ["Produce", "Fetch", "Subscribe", "ServerReflectionInfo"];
 
 /// Middleware that limits the number of concurrent gRPC calls to `limits.calls`.
@@ -79,9 +78,10 @@ where
         let response = self.inner.call(request);
         Box::pin(async move {
             let mut response = response.await?;
-            // A call that fails before its first response has its status in the headers
-            // ("trailers-only"). gRPC requires END_STREAM on that frame, and hyper sets it only for
-            // a body that has ended.
+            // Don't wrap an empty body. A call that fails before its first response sends its
+            // status in the HTTP/2 headers frame ("trailers-only"). gRPC requires the END_STREAM
+            // flag on that frame, and hyper sets the flag only if the body reports that it has
+            // ended.
             if response.body().is_end_stream() {
                 return Ok(response);
             }
@@ -93,8 +93,8 @@ where
     }
 }
 
-/// A request body that reserves memory for partially received messages. A unary request keeps its
-/// reservation until the request ends, because tonic does not process it earlier.
+/// A request body that reserves memory for partially received messages. For a unary call, the
+/// memory stays reserved until the body ends, because tonic processes the message only then.
 struct RequestBody {
     body: Body,
     streams: bool,
@@ -232,8 +232,9 @@ impl<T> ResponseBody<T> {
         Self { body, rest: Bytes::new(), memory, rejected: false, _guards: guards }
     }
 
-    /// Buffers a response frame for sending. Fails if the memory budget cannot cover the part of
-    /// the frame that must wait, which is everything after its first chunk.
+    /// Stores a response frame, which is then passed to HTTP/2 in chunks. The first chunk goes out
+    /// immediately, so only the rest needs a memory reservation. Fails if the memory budget cannot
+    /// cover the rest.
     fn take(&mut self, frame: Bytes) -> Result<(), Status> {
         let rest = frame.len().saturating_sub(CHUNK_BYTES_MAX);
         if self.memory.as_mut().is_some_and(|memory| !memory.grow(rest)) {
@@ -274,8 +275,9 @@ impl<T: Unpin> HttpBody for ResponseBody<T> {
                 None => return Poll::Ready(None),
             }
         }
-        // HTTP/2 accepts a whole frame as soon as its window has one free byte. Sending chunks
-        // keeps the rest of the response here, within the budget, while a slow client reads.
+        // Pass the response to HTTP/2 in chunks. HTTP/2 would buffer a frame of any size as soon as
+        // its flow control window has one free byte. With chunks, the data that a slow client has
+        // not read stays here, where it counts against the memory budget.
         let bytes = self.rest.len().min(CHUNK_BYTES_MAX);
         let piece = self.rest.split_to(bytes);
         let left = self.rest.len();

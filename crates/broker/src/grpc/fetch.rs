@@ -1,9 +1,9 @@
-//! The `Fetch` stream: sends the batches of one partition as they become readable and as the
-//! client's credit allows.
+//! The `Fetch` stream, which sends the batches of one partition as they become readable. For flow
+//! control, the client grants *credit*: the number of bytes that the broker may send.
 //!
-//! The broker reads from the log only when HTTP/2 asks for the next response. A slow consumer
-//! therefore holds at most one response, which counts against the broker's fetch memory budget
-//! until HTTP/2 asks for the next one.
+//! The broker reads from the log only when HTTP/2 asks for the next response. So it holds at most
+//! one response in memory, even for a slow consumer. That response counts against the broker's
+//! memory budget for fetches until HTTP/2 has sent it.
 
 use std::time::Duration;
 
@@ -103,7 +103,8 @@ impl Fetch {
     /// Returns the next response. It has no batches if nothing could be sent within the client's
     /// `max_wait_ms`.
     async fn respond(&mut self) -> Result<FetchResponse, Error> {
-        // HTTP/2 has sent the previous response, so release its memory.
+        // HTTP/2 asks for a response only after it has sent the previous one, so the memory
+        // reserved for the previous response can be released.
         self.memory = None;
         let deadline = Instant::now() + self.wait;
         loop {

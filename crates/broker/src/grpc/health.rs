@@ -70,8 +70,8 @@ struct Watch {
 }
 
 impl Watch {
-    /// Waits for a status that differs from the last one sent. Fails once the broker stops, but
-    /// only after the client was told `NOT_SERVING`.
+    /// Waits for a status that differs from the last one sent. When the broker stops, this first
+    /// returns `NOT_SERVING`, unless that was the last status sent, and then returns an error.
     async fn next(&mut self) -> Result<HealthCheckResponse, Status> {
         loop {
             let is_stopping = self.core.is_stopping();

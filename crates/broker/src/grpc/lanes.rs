@@ -1,8 +1,8 @@
 //! Orders produce responses within each partition, but not across partitions.
 //!
-//! Each partition of a stream has a lane: a queue of pending responses. Only the first response of
-//! each lane is polled, so a blocked partition delays only its own lane, and each batch costs one
-//! wake-up.
+//! For each partition, a produce stream has a queue of pending responses, called a *lane*. Only the
+//! oldest response in each lane is polled. A blocked partition therefore delays only its own
+//! responses, and each batch wakes the stream's task only once.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;

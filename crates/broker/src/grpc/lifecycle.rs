@@ -1,7 +1,8 @@
 //! How client calls behave while the broker starts, catches up or stops.
 //!
 //! - Calls that describe the cluster fail with `BROKER_NOT_AVAILABLE` while a restarted broker
-//!   loads its metadata. An empty description would claim that the cluster has not formed.
+//!   loads its metadata. An empty response would wrongly tell the client that the cluster has not
+//!   been bootstrapped.
 //! - Once the metadata is loaded, the broker answers those calls even if it is not ready, because
 //!   operators need an answer when the cluster has no quorum. It adds a "not ready" header, so that
 //!   clients can prefer another broker's response.
@@ -57,8 +58,8 @@ where
             "Fetch" | "FetchRecords" | "ScrubPartition" => {
                 Box::pin(interrupt_on_stop(core, self.inner.call(request), identity))
             }
-            // These calls can wait a long time too. The member may already have joined its group,
-            // so the error says that the call may have taken effect.
+            // Interrupt these long polls too when the broker stops. The consumer may have joined
+            // its group by then, so mark the error as "may have taken effect".
             "Heartbeat" | "Subscribe" => {
                 let in_doubt = |error: Error| error.with_maybe_written(true);
                 Box::pin(interrupt_on_stop(core, self.inner.call(request), in_doubt))

@@ -118,9 +118,9 @@ fn builder() -> Server {
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
         .max_frame_size(limits::FRAME_BYTES_MAX)
         .max_concurrent_streams(limits::STREAMS_PER_CONNECTION_MAX)
-        // When the broker is busy, clients cancel calls that it has not started yet, and each
-        // cancellation resets an HTTP/2 stream. Raise the limit on such resets: by default, 20 of
-        // them close the connection and fail every batch in flight on it.
+        // Raise the limit on HTTP/2 streams that a client resets before the broker has accepted
+        // them. Clients cause such resets by cancelling calls while the broker is busy. By default,
+        // 20 resets close the connection, which fails every batch in flight on it.
         .http2_max_pending_accept_reset_streams(Some(limits::STREAMS_PER_CONNECTION_MAX as usize))
         .http2_max_header_list_size(limits::HEADERS_BYTES_MAX)
         .http2_keepalive_interval(Some(limits::KEEPALIVE_INTERVAL))

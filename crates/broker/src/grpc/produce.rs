@@ -73,8 +73,8 @@ impl ProduceStream {
             let result = Some(appended.map_or_else(ProduceResult::Error, ProduceResult::Appended));
             ProduceResponse { correlation_id, result }
         });
-        // The topic name becomes the key of a response queue. Don't keep an oversized, and
-        // therefore invalid, name in memory for that.
+        // The topic name is kept as the key of the partition's response queue. If the name is too
+        // long to be valid, use an empty key, so that it doesn't tie up memory.
         let topic = if topic.len() <= TOPIC_NAME_BYTES_MAX { topic } else { String::new() };
         self.lanes.push(topic, partition, response.boxed());
     }

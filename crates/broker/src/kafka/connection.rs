@@ -96,15 +96,16 @@ async fn read_requests(
         let (frame, frame_memory) = frames.next().await?;
         let (sent, is_sent) = oneshot::channel();
         let (pending, runs_alone) = admit(cx, &mut producer, frame, sent).await?;
-        // A produce request can release its frame's reservation, because its batches now count
-        // against the budget for in-flight batches. Other requests hold it until they finish.
+        // Release the memory reserved for a produce request's frame now, because its batches count
+        // against the separate budget for in-flight batches. For any other request, keep the memory
+        // reserved until the request has finished.
         let _frame_memory = runs_alone.then_some(frame_memory);
         if queue.send(pending).await.is_err() {
             return Ok(());
         }
         if runs_alone {
-            // Wait until the response has been sent. The writing half signals that by dropping
-            // `sent`, so an error is the expected result.
+            // Wait until the response has been sent. `write_responses` signals that by dropping
+            // `sent`, so this receiver is expected to return an error.
             let _ = is_sent.await;
         }
     }
@@ -160,8 +161,8 @@ async fn write_responses(
     while let Some(mut pending) = queue.recv().await {
         let Response { mut frame, mut memory } = (&mut pending.response).await?;
         if memory.is_empty() {
-            // Reserve memory for the response. One that describes many topics or groups can be
-            // large, and it stays in memory for as long as the client doesn't read it.
+            // Reserve memory for the response, which stays in memory until the client has read it.
+            // A response that describes many topics or groups can be large.
             memory.push(reserve(core, frame.remaining(), UNRESERVED_BYTES).await?);
         }
         let written = timeout(limits::MESSAGE_TIMEOUT, io.write_all_buf(&mut frame)).await;

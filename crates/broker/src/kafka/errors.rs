@@ -34,12 +34,13 @@ pub(super) fn partition_code(error: &Error) -> i16 {
     }
 }
 
-/// The Kafka code of a failed read or offset lookup. Every transient error makes the client refresh
-/// its metadata and retry.
+/// Converts the error of a read or an offset lookup to a Kafka error code. Every transient error
+/// becomes a code that makes the client refresh its metadata and retry.
 pub(super) fn read_code(error: &Error) -> i16 {
     match partition_code(error) {
         code::REQUEST_TIMED_OUT | code::OFFSET_NOT_AVAILABLE => code::NOT_LEADER_OR_FOLLOWER,
-        // The broker repairs a corrupt replica, so return a code that the client retries.
+        // Corruption is temporary, because the broker repairs the replica. Return a code that makes
+        // the client retry.
         code::CORRUPT_MESSAGE => code::KAFKA_STORAGE_ERROR,
         code::INVALID_TOPIC_EXCEPTION => code::UNKNOWN_TOPIC_OR_PARTITION,
         code => code,

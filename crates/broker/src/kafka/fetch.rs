@@ -1,8 +1,9 @@
 //! `Fetch`: a long poll over many partitions.
 //!
-//! There are no fetch sessions (KIP-227), so every request names all its partitions. The request opens
-//! a reader on each, and reads again whenever one of them changes. Without transactions, the last
-//! stable offset is the high watermark and both isolation levels read the same.
+//! There are no fetch sessions (KIP-227), so every request names all its partitions. The broker
+//! opens a reader on each partition, and reads again whenever one of them changes. Tidelog has no
+//! transactions, so the last stable offset is the high watermark and both isolation levels return
+//! the same records.
 
 use std::time::Duration;
 
@@ -88,8 +89,8 @@ async fn open(cx: &Context, topics: &[FetchTopic]) -> Vec<Slot> {
 }
 
 impl Poll {
-    /// Reads what the partitions have, in request order. Only the first batch of the response may
-    /// exceed a size limit, so that the consumer always makes progress (KIP-74).
+    /// Reads the available batches from each partition, in request order. Only the first batch of
+    /// the response may exceed a size limit, so that the consumer always makes progress (KIP-74).
     async fn read(&mut self) {
         for slot in &mut self.slots {
             while let Ok(reader) = &mut slot.reader {
@@ -119,8 +120,9 @@ impl Poll {
                 slot.bytes_left = slot.bytes_left.saturating_sub(bytes);
                 slot.batches.extend(fetched.batches);
                 self.memory.push(fetched.memory);
-                // Stop reading if the response has less room than the largest batch just read. The
-                // next batch would probably be read from disk only to be left out.
+                // Stop reading if the space left in the response is smaller than the largest batch
+                // just read. The next batch probably wouldn't fit, so reading it from disk would be
+                // wasted.
                 if Some(self.bytes_max.saturating_sub(self.bytes)) < largest && reader.is_behind() {
                     self.bytes_max = 0;
                 }
@@ -131,8 +133,9 @@ impl Poll {
         }
     }
 
-    /// Whether to respond now instead of waiting for more records. Also true if a partition has
-    /// reached its size limit: otherwise a `min_bytes` above that limit would delay every response.
+    /// Whether to respond now instead of waiting for more records. Responds early if a partition
+    /// has reached its `partition_max_bytes`. Otherwise, a client that sets `min_bytes` above that
+    /// limit would wait the maximum time for every response.
     fn is_complete(&self, bytes_min: usize) -> bool {
         let is_full = |slot: &Slot| slot.reader.as_ref().is_ok_and(Reader::is_behind);
         self.bytes >= bytes_min

@@ -22,8 +22,9 @@ use tokio::time::Instant;
 use super::security::authorized_operations;
 use super::{Context, errors};
 
-/// Internal topics that a `Metadata` request never creates. Kafka tools ask for them, and would
-/// take an auto-created topic for the real store of offsets or transactions.
+/// Kafka's internal topics, which a `Metadata` request never auto-creates. Kafka tools ask for
+/// these topics, and would mistake an auto-created one for the topic that really stores offsets or
+/// transactions.
 const NEVER_AUTO_CREATED: [&str; 3] =
     [CONSUMER_GROUPS_TOPIC, "__consumer_offsets", "__transaction_state"];
 
@@ -137,7 +138,8 @@ const fn node_id(id: BrokerId) -> i32 {
     id.0 as i32
 }
 
-/// The requested topics without repeats, which could inflate the response enormously.
+/// Removes repeated topics from a request. Otherwise a small request could cause a huge response by
+/// naming a large topic many times.
 fn distinct(requested: Vec<MetadataRequestTopic>) -> Vec<TopicRef> {
     let topic_ref = |topic: MetadataRequestTopic| match topic.topic_id {
         Uuid(0) => TopicRef::Name(topic.name.unwrap_or_default()),

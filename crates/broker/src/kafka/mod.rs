@@ -1,8 +1,11 @@
 //! The Kafka front end. `docs/kafka.md` lists its APIs and its differences from Kafka.
 //!
-//! Each connection has one task. `connection` reads requests with `receive` and writes the responses
-//! in request order. `dispatch` picks the handler of a request, which converts it into calls of a
-//! [`Session`] and converts the results back. `errors` maps the core's errors to Kafka's codes.
+//! One task serves each connection, using these modules:
+//!
+//! - `connection` reads requests with the help of `receive`, and writes the responses in order.
+//! - `dispatch` passes each request to its handler. The handler calls methods of a [`Session`] and
+//!   converts their results to a Kafka response.
+//! - `errors` maps the errors of `tidelog-core` to Kafka's error codes.
 //!
 //! # Invariants
 //!

@@ -125,8 +125,9 @@ impl Producer {
     }
 }
 
-/// Copies a batch out of its request frame, unless it makes up nearly the whole frame. Without the
-/// copy, the log's cache would keep the whole frame in memory but account only for the batch.
+/// Copies a batch out of its request frame, unless the batch makes up nearly the whole frame. The
+/// log caches batches. An uncopied batch would keep its whole frame in memory, while the cache
+/// counts only the batch's size.
 fn detach(batch: Bytes, frame_bytes: usize) -> Bytes {
     if batch.len() >= frame_bytes - frame_bytes / 8 {
         batch
@@ -167,9 +168,10 @@ async fn respond(
     ProduceResponse { responses, node_endpoints, ..Default::default() }
 }
 
-/// Tracks producers whose first batch failed, so that the partition does not know them yet. For
-/// their later batches, replaces `UNKNOWN_PRODUCER_ID`, which can be fatal to a client, with
-/// `OUT_OF_ORDER_SEQUENCE_NUMBER`, which makes the client resend the batches in order.
+/// Keeps a producer running when its first batch to a partition has failed. The partition doesn't
+/// know the producer yet, so it rejects the following batches with `UNKNOWN_PRODUCER_ID`, which can
+/// be fatal to a client. This function replaces that code with `OUT_OF_ORDER_SEQUENCE_NUMBER`,
+/// which makes the client resend the batches in order.
 fn track_retries(
     retrying: &mut BTreeSet<Stream>,
     stream: impl Fn() -> Stream,
@@ -196,8 +198,8 @@ fn acked(index: i32, ack: &Ack) -> PartitionProduceResponse {
     PartitionProduceResponse {
         index,
         base_offset: ack.appended.base_offset,
-        // Send -1 unless the topic uses `LogAppendTime`, because clients replace their records'
-        // timestamps with any other value.
+        // Send -1 unless the topic uses `LogAppendTime`. If this field is not -1, clients use it as
+        // the timestamp of their records.
         log_append_time_ms: ack.log_append_time.map_or(-1, |time| time.0),
         log_start_offset: ack.appended.log_start,
         ..Default::default()

@@ -10,9 +10,9 @@ use tidelog_kafka::RequestError;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The memory that one frame, or one decoded request other than `Produce`, may use without
-/// reserving it from the memory budget. The broker's worst-case memory use already includes this
-/// much for each connection.
+/// Allocations up to this size need no reservation from the memory budget. This applies to each
+/// request frame, and to each decoded request other than `Produce`. The broker's estimate of its
+/// worst-case memory use already includes this much per connection.
 pub(super) const UNRESERVED_BYTES: usize = limits::CONNECTION_WINDOW_BYTES as usize / 4;
 
 /// Why the broker closes a connection.
@@ -115,9 +115,9 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     }
 }
 
-/// Reserves `bytes` from the `limits.receive_bytes` budget, unless they are at most `unreserved`.
-/// Waits while the budget is exhausted. The connection is not read meanwhile, which applies
-/// backpressure to the client.
+/// Reserves `bytes` from the memory budget `limits.receive_bytes`. Reserves nothing if `bytes` is
+/// at most `unreserved`. If the budget is exhausted, this waits, and the broker stops reading from
+/// the connection, which applies backpressure to the client.
 pub(super) async fn reserve(
     core: &Core,
     bytes: usize,

@@ -11,8 +11,9 @@ use tidelog_kafka::messages::produce::{LeaderIdAndEpoch, NodeEndpoint};
 pub(super) struct Redirects(BTreeSet<u32>);
 
 impl Redirects {
-    /// Returns the broker id and leader epoch from the leader hint in `error`, and remembers the
-    /// broker. Returns -1 for both if there is no hint or it has no address.
+    /// Returns the broker id and leader epoch of the leader that `error` redirects to, and
+    /// remembers that broker for `endpoints`. Returns -1 for both if `error` lacks the leader or
+    /// its address.
     pub(super) fn leader(&mut self, error: &Error) -> LeaderIdAndEpoch {
         let Some(hint) = error.leader.as_ref().filter(|hint| !hint.address.is_empty()) else {
             return LeaderIdAndEpoch::default();

@@ -61,7 +61,8 @@ pub(super) async fn delete_acls(_: &Context, request: DeleteAclsRequest) -> Dele
 /// The caller's permissions on `resource`, as a bit field of Kafka's operation codes (KIP-430).
 pub(super) fn authorized_operations(session: &Session, resource: Resource<'_>) -> i32 {
     use Operation::{Alter, Create, Delete, Describe, Read, Write};
-    // Kafka's DescribeConfigs (10) and AlterConfigs (11) are part of Describe and Alter here.
+    // Tidelog has no separate permissions for configs. Describe also grants Kafka's DescribeConfigs
+    // (10), and Alter also grants AlterConfigs (11).
     let codes: &[(Operation, u8)] = match resource {
         Resource::Cluster => {
             &[(Create, 5), (Alter, 7), (Describe, 8), (Describe, 10), (Alter, 11), (Write, 12)]

@@ -13,8 +13,8 @@ pub(super) async fn api_versions(_: &Context, _: ApiVersionsRequest) -> ApiVersi
     }
 }
 
-/// The response to a version of `ApiVersions` that is too new. It is sent in version 0, and tells the
-/// client which version to retry with (KIP-511).
+/// The response to an `ApiVersions` request whose version is too new for this broker. The response
+/// is encoded in version 0, and tells the client which version to retry with (KIP-511).
 pub(super) fn unsupported() -> ApiVersionsResponse {
     let api_keys = vec![describe(&ApiKey::ApiVersions)];
     ApiVersionsResponse { error_code: code::UNSUPPORTED_VERSION, api_keys, ..Default::default() }

@@ -1,9 +1,10 @@
-//! A gRPC connection that counts against its listener's limit, times out its handshake, and that
-//! the broker can close from outside the task that serves it.
+//! The socket of a gRPC connection. It counts against the listener's connection limit, and fails if
+//! the HTTP/2 handshake takes too long. The broker can also close it from another task.
 //!
-//! HTTP/2's graceful shutdown sends GOAWAY and a PING, then waits for the peer's acknowledgement
-//! and for every stream to end. A peer can delay both indefinitely, and tonic offers no way to give
-//! up on it. Failing the connection's I/O ends its task.
+//! Closing the socket is necessary because a peer can delay HTTP/2's graceful shutdown forever.
+//! That shutdown sends GOAWAY and a PING, then waits for the peer's acknowledgement and for every
+//! stream to end. tonic offers no way to stop waiting, so the broker makes the socket's reads and
+//! writes fail, which ends the connection's task.
 
 use std::io;
 use std::pin::Pin;

@@ -66,8 +66,8 @@ impl LogFilter for Handle {
     }
 }
 
-/// Parses a level, or a list such as `info,tidelog_raft=trace`. Libraries stay quiet unless the
-/// list names them.
+/// Parses a log filter: a level, or a list such as `info,tidelog_raft=trace`. The noisy libraries
+/// in `QUIET` keep their default levels unless the list names them.
 fn parse(filter: &str) -> Result<EnvFilter, String> {
     let named = filter.split(',').any(|part| part.contains('='));
     if !named && LogLevel::from_word(filter).is_none() {

@@ -54,7 +54,8 @@ impl Pieces {
 
     /// Removes and returns the next buffer to send.
     pub(super) fn pop(&mut self) -> Option<Bytes> {
-        // Take `open` even if it is empty, so that an idle stream keeps no allocation.
+        // Replace `open` with a new buffer even if it holds no bytes, so that an idle stream frees
+        // the memory allocated for it.
         let open = || Some(take(&mut self.open).freeze()).filter(|open| !open.is_empty());
         self.closed.pop_front().or_else(open)
     }

@@ -8,8 +8,9 @@ use super::{Caller, LARGE_BYTES};
 
 /// A sequence of HTTP/2 data frames that reads as one byte stream.
 ///
-/// A `Bytes` slice keeps its whole buffer alive, but memory budgets count only the slice's length.
-/// Reads therefore copy, unless the slice is large and covers almost all of its buffer.
+/// Reads normally copy the bytes. Returning a `Bytes` slice would keep the whole underlying buffer
+/// in memory, while the broker's memory budgets count only the slice's length. A read avoids the
+/// copy only if it is large and covers almost all of its buffer.
 #[derive(Debug)]
 pub(super) struct Frames {
     caller: Caller,

@@ -40,17 +40,17 @@ use crate::v1;
 /// The size of gRPC's message prefix: a compression flag and a 4-byte length.
 pub const HEAD_BYTES: usize = 5;
 
-/// Batches of at least this size are sent as their own HTTP/2 frame, without a copy. A lower value
-/// means more system calls. With a higher one, batches of the producer's default size would be
-/// copied.
+/// Batches of at least this size are sent as their own HTTP/2 frame, without a copy. A lower
+/// threshold would cause more system calls. A higher one would copy the batches that producers send
+/// with their default settings.
 const LARGE_BYTES: usize = 128 * 1024;
 
 /// The kind of peer that calls a method, which determines whether its frames are copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// An untrusted client, whose frames are copied once. Without the copy, a frame would keep the
-    /// connection's whole read buffer alive, and a client could use HTTP/2 padding to hold 16 times
-    /// more memory than the broker accounts for.
+    /// An untrusted client, whose frames are copied once. An uncopied frame would keep the
+    /// connection's whole read buffer in memory. By padding its HTTP/2 frames, a client could then
+    /// make the broker use 16 times more memory than its budget counts.
     Anybody,
     /// Another broker, whose large frames are used without a copy.
     Broker,

@@ -20,8 +20,8 @@ pub(super) enum Side {
     Server,
 }
 
-/// An HTTP/2 body made from a stream of messages. For backpressure, it polls the next message only
-/// after HTTP/2 has taken the large buffers of the previous one.
+/// An HTTP/2 body made from a stream of messages. It applies backpressure: after a message with
+/// large batches, it polls for the next message only once HTTP/2 has taken those batches.
 pub(super) struct Outgoing<S> {
     state: State<S>,
     pieces: Pieces,

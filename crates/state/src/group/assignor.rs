@@ -6,13 +6,13 @@
 //! 3. Partitions move from the most loaded member to the least loaded one, until no partition can
 //!    go to a member that has at least two fewer partitions than its owner.
 //!
-//! If all subscriptions are identical, step 3 moves partitions only from members above their even
-//! share to members below it, so a member loses at most its excess. A balanced assignment is left
-//! unchanged. To spread each topic as well, a move picks the topic in which the giving member has
-//! the largest surplus over the receiving member.
+//! Step 3 leaves a balanced assignment unchanged. If all subscriptions are identical, it only takes
+//! partitions from members that have more than their even share, and takes no more than the excess.
+//! It also spreads each topic across the members: a move takes a partition of the topic in which
+//! the old owner's partition count exceeds the new owner's by the most.
 //!
-//! Members with identical subscriptions form a *class*. The work grows with the number of classes,
-//! not with members times topics.
+//! Members with identical subscriptions form a *class* and are handled together. The running time
+//! grows with the number of classes, not with the number of members times the number of topics.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -73,8 +73,8 @@ struct Load {
     class: usize,
     total: usize,
     partitions: BTreeMap<usize, Vec<u32>>,
-    /// (partition count, topic) for each topic of which the member has partitions, in ascending
-    /// order.
+    /// For each topic in which the member has partitions, the pair (number of those partitions,
+    /// topic). The topic with the fewest comes first.
     by_count: BTreeSet<(usize, usize)>,
 }
 
@@ -182,8 +182,9 @@ impl Assignment {
         }
     }
 
-    /// Finds the least loaded member that has at least two fewer partitions than `giver` and
-    /// subscribes to one of its topics. Returns that member and the topic.
+    /// Finds a member that can take a partition from `giver`, and returns it with the partition's
+    /// topic. The member must subscribe to that topic and have at least two fewer partitions than
+    /// `giver`. The least loaded such member is chosen.
     fn find_move(&self, giver: usize) -> Option<(usize, usize)> {
         let limit = self.members[giver].total.checked_sub(2)?;
         let takers = self.classes.iter().enumerate().filter_map(|(number, class)| {
@@ -201,8 +202,9 @@ impl Assignment {
         None
     }
 
-    /// Among the topics that `taker` subscribes to, finds the one in which `giver` has the largest
-    /// surplus of partitions.
+    /// Picks the topic of the partition to move from `giver` to `taker`. Among the topics that
+    /// `taker` subscribes to, it is the one in which `giver`'s partition count exceeds `taker`'s by
+    /// the most.
     fn find_topic(&self, giver: usize, taker: usize, class: usize) -> Option<usize> {
         let descending = self.members[giver].by_count.iter().rev();
         let fitting = descending.filter(|(_, topic)| self.classes[class].topics.contains(topic));

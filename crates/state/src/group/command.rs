@@ -46,10 +46,11 @@ pub enum Command {
         group: GroupName,
         /// The member and its settings.
         join: Join,
-        /// The topics that the member's subscription currently resolves to.
+        /// The existing topics that the member subscribes to, by name or by pattern.
         topics: Topics,
     },
-    /// Acknowledges revocations: the member releases every revoked partition that it doesn't list.
+    /// Confirms that a member has stopped consuming partitions that were revoked from it. Every
+    /// revoked partition that is not in `holdings` is released.
     Acknowledge {
         /// The group.
         group: GroupName,
@@ -71,16 +72,17 @@ pub enum Command {
         group: GroupName,
         /// The member.
         member: MemberId,
-        /// The member's revision (a counter of changes to its assignment and settings) when the
-        /// leader saw the timeout. If the revision has changed since, the command has no effect.
+        /// The member's revision when the coordinator saw the timeout. The revision counts changes
+        /// to the member's assignment and settings. If it has increased since then, the member is
+        /// not removed.
         revision: u64,
     },
     /// Updates the group after topics were created, deleted or given more partitions.
     Resolve {
         /// The group.
         group: GroupName,
-        /// The topics that all of the group's subscriptions now resolve to. Replaces the previous
-        /// set.
+        /// The existing topics that the members now subscribe to, by name or by pattern. They
+        /// replace the group's previous set of topics.
         topics: Topics,
     },
     /// Commits offsets.

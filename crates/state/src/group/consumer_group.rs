@@ -21,10 +21,10 @@ pub enum State {
 /// A consumer group.
 ///
 /// Invariants:
-/// - A partition has at most one owner. The group epoch in which that owner got it is higher than
-///   any epoch in which an earlier owner had it.
-/// - `revocations` lists exactly the owned partitions that are marked as revoking. Every other
-///   owned partition belongs to the member that the assignor chose for it.
+/// - A partition has at most one owner. Each new owner gets the partition in a higher group epoch
+///   than any in which an earlier owner held it.
+/// - `revocations` lists exactly the partitions that their owners have been asked to release. Every
+///   other owned partition belongs to the member that the assignor chose for it.
 /// - Every partition with a subscriber has an owner.
 /// - `topics` contains only topics that a member subscribes to, by name or by pattern.
 /// - `names` lists exactly the topics that are in `topics`, have an owned partition or have a
@@ -92,14 +92,16 @@ impl Group {
         self.members.get(id)
     }
 
-    /// If `id` was a static member that has been replaced, the member that now has its instance id.
+    /// The member that replaced the static member `id` by joining with the same instance id, if
+    /// any.
     #[must_use]
     pub fn successor(&self, id: &str) -> Option<&MemberId> {
         let replaced = |member: &Member| member.replaced.iter().any(|other| other.as_str() == id);
         self.members.iter().find(|(_, member)| replaced(member)).map(|(id, _)| id)
     }
 
-    /// The topics that the members' subscriptions resolved to when they were last updated.
+    /// The existing topics that the members subscribe to, by name or by pattern, as of the last
+    /// command that updated this list.
     #[must_use]
     pub const fn topics(&self) -> &Topics {
         &self.topics
@@ -152,14 +154,15 @@ impl Group {
         Self { epoch, ..Self::default() }
     }
 
-    /// Whether the group has no members, offsets or Kafka state, and can therefore be dropped.
+    /// Whether the group can be dropped: it has no members, no offsets and no state left by Kafka
+    /// clients.
     pub(super) fn is_unused(&self) -> bool {
         self.is_vacant() && self.protocol == Protocol::Native
     }
 
-    /// Whether a seek reset the partition's offset while it was being revoked. The owner no longer
-    /// has the partition in its assignment and cannot learn the new offset, so its commits are
-    /// rejected.
+    /// Whether the owner's commits for this partition must be rejected, because the partition's
+    /// offset was reset while the partition was being revoked. The partition is no longer in the
+    /// owner's assignment, so the owner cannot learn the new offset.
     pub(super) fn is_fenced(&self, topic: TopicId, partition: PartitionId) -> bool {
         self.revocations.get(&(topic, partition)).is_some_and(|revocation| revocation.fenced)
     }

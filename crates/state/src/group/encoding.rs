@@ -32,8 +32,8 @@ pub(super) fn read_subscription(reader: &mut Reader<'_>) -> Result<Subscription,
     Ok(Subscription { topics, pattern: reader.option(Reader::text)? })
 }
 
-/// Writes a timeout in milliseconds. Saturating is safe, because such a long timeout is rejected
-/// anyway.
+/// Writes a timeout as a `u32` of milliseconds. A longer timeout is written as `u32::MAX`, which is
+/// safe because the state machine rejects that value too.
 pub(super) fn write_timeout(writer: &mut Writer, timeout: Duration) {
     writer.u32(u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX));
 }

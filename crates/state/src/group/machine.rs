@@ -25,8 +25,8 @@ pub struct Applied {
 /// Invariants:
 /// - Entries are applied exactly once, in index order.
 /// - Every stored group has members or offsets, or had Kafka members a short while ago.
-/// - A new group starts at the highest epoch of any deleted group. This fences the members of an
-///   earlier group with the same id.
+/// - A new group's epoch starts at the highest epoch that any deleted group reached. If a group is
+///   deleted and created again, its old members therefore stay fenced.
 /// - A rejected command changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
@@ -140,8 +140,8 @@ impl Machine {
         })
     }
 
-    /// If the group doesn't exist, rejects commands that require it or that would exceed
-    /// [`GROUPS_MAX`] by creating it.
+    /// Checks a command for a group that doesn't exist. Rejects it if it deletes the group or its
+    /// offsets, or if creating the group would exceed [`GROUPS_MAX`].
     fn check_group(&self, command: &Command) -> Result<(), Rejection> {
         let name = command.group();
         if self.groups.contains_key(name) {

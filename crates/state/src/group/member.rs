@@ -28,8 +28,8 @@ pub struct Ownership {
 /// A member of a group.
 ///
 /// Invariants:
-/// - `epoch` changes exactly when the member gains or releases a partition, or is granted one
-///   again.
+/// - `epoch` changes exactly when the member gains or releases a partition, or when an offset reset
+///   makes it restart a partition that it owns.
 /// - `revision` starts at 1. It increases whenever `epoch` or `holdings` changes, and when the
 ///   member rejoins with different settings.
 /// - `revoking_since` is set exactly while one of the member's partitions is being revoked.
@@ -52,8 +52,8 @@ pub struct Member {
     pub revision: u64,
     /// The partitions that the member owns, including revoked ones that it has yet to release.
     pub holdings: BTreeMap<Partition, Ownership>,
-    /// When the member was asked to release the oldest revoked partition that it still owns, by the
-    /// timestamp of that log entry.
+    /// When the coordinator revoked the oldest partition that the member has yet to release. The
+    /// time is that of the log entry that caused the revocation.
     pub revoking_since: Option<Timestamp>,
     /// The earlier members with this instance id, newest first, at most
     /// [`REPLACED_MAX`](super::REPLACED_MAX). They are fenced and cannot rejoin.

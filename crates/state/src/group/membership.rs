@@ -16,8 +16,8 @@ pub const MEMBERS_MAX: usize = 1_000;
 pub const SUBSCRIBED_TOPICS_MAX: usize = 1_000;
 /// The maximum length of a topic pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1_024;
-/// The maximum number of distinct patterns in a group. Every topic update lists the matches of each
-/// pattern, so this bounds the size of a command.
+/// The maximum number of distinct topic patterns in a group. This bounds the size of the command
+/// that updates the group's topics, because that command lists the matches of every pattern.
 pub const PATTERNS_MAX: usize = 32;
 /// The maximum length of a client id, in bytes.
 pub const CLIENT_ID_BYTES_MAX: usize = 255;
@@ -44,7 +44,8 @@ impl Group {
         Ok(self.admit(join, merged, now))
     }
 
-    /// Checks that the member may join. Returns the group's topics merged with the member's.
+    /// Checks that the member may join. Returns the topics that the group will subscribe to once
+    /// the member has joined.
     pub(super) fn check_join(&self, join: &Join, topics: &Topics) -> Result<Topics, Rejection> {
         check(join)?;
         topics.check()?;
@@ -70,9 +71,9 @@ impl Group {
         let replaced =
             same_instance.as_ref().map(|same_instance| step.group.instance_history(same_instance));
         if let Some(same_instance) = &same_instance {
-            // The joining member replaces the static member that has the same instance id. It
-            // inherits that member's partitions only if it was not in the group before. Otherwise
-            // it already has partitions of its own, which it would have to give up in exchange.
+            // The joining member replaces the static member that has the same instance id. If the
+            // joining member is new to the group, it inherits the replaced member's partitions. If
+            // it was already in the group, it keeps its own partitions and inherits none.
             step.remove(same_instance, (!known).then_some(&join.member));
         }
         let resolved = step.replace_topics(merged);
@@ -97,8 +98,8 @@ impl Group {
         let revoking = member.holdings.iter().filter(|(_, holding)| holding.revoking);
         let released = revoking.map(|(partition, _)| *partition);
         let released: Vec<_> = released.filter(|key| !holdings.contains(key)).collect();
-        // The subscriptions haven't changed, so the target assignment is still valid. Grant each
-        // partition to its recorded next owner without running the assignor again.
+        // Give each released partition to the next owner that was chosen when it was revoked. The
+        // subscriptions haven't changed since, so the assignor doesn't need to run again.
         let mut step = Step::begin(self, now);
         for partition in released {
             if let Some(next) = step.release(id, partition) {
@@ -126,8 +127,8 @@ impl Group {
     pub(super) fn resolve(&mut self, topics: &Topics, now: Timestamp) -> Result<bool, Rejection> {
         let mut resolved = topics.clone();
         resolved.keep_partitions(&self.topics);
-        // Check the limits on topics and partitions after merging in the earlier partition counts.
-        // A snapshot of a group that exceeds those limits could not be decoded.
+        // Check the limits on topics and partitions only now, because the line above can raise
+        // partition counts. A snapshot of a group that exceeds the limits could not be decoded.
         resolved.check()?;
         let mut step = Step::begin(self, now);
         let resolved = step.replace_topics(resolved);
@@ -210,7 +211,8 @@ impl Group {
 
 impl Step<'_> {
     /// Replaces the group's topics and returns whether they changed. Partitions of deleted topics
-    /// are released without a revocation, because their owners have nothing left to commit.
+    /// are taken from their owners immediately. The coordinator doesn't wait for the owners to
+    /// release them, because there are no offsets left to commit.
     fn replace_topics(&mut self, topics: Topics) -> bool {
         let old = std::mem::replace(&mut self.group.topics, topics);
         let known: BTreeSet<_> = self.group.topics.known.values().map(|(id, _)| *id).collect();

@@ -32,8 +32,8 @@
 //! - The *group epoch* increases with every command that changes which member owns a partition.
 //! - A *member epoch* is the group epoch at the last change to that member's partitions. A commit
 //!   must carry exactly this epoch, which fences commits from zombie consumers.
-//! - Each owned partition ([`Ownership`]) records the epoch in which it was granted. When that
-//!   epoch changes, the member must resume from the committed offset.
+//! - For each owned partition, [`Ownership`] records the group epoch in which the member was
+//!   granted it. If this recorded epoch changes, the member must resume from the committed offset.
 //! - A member's *revision* increases whenever its heartbeat response changes. Heartbeats are long
 //!   polls that wait for a new revision.
 //!
@@ -42,18 +42,18 @@
 //!
 //! # Kafka clients
 //!
-//! Their requests become [`KafkaCommand`]s. A consumer that uses KIP-848 is a [`Member`] like any
-//! other. Members that use the classic protocol form a [`ClassicGroup`], which shares only the
-//! offsets with the rest of this module.
+//! The requests of Kafka clients become [`KafkaCommand`]s. A consumer that uses KIP-848 is a
+//! [`Member`] like any other. Members that use the classic protocol form a [`ClassicGroup`]. It has
+//! its own rebalance logic, but stores its offsets in the same way as other groups.
 //!
 //! # Differences from Kafka
 //!
 //! - Kafka's coordinator computes changes on the leader and logs the results. Here the log holds
 //!   the requests, and every replica computes the assignment when it applies them. The assignors
-//!   therefore cannot change, and must stay deterministic.
-//! - A commit through Tidelog's own API never lowers an offset. [`Command::Seek`] does, and it
-//!   works even while members that use that API are running: it grants the partition to its owner
-//!   again, which fences commits in flight.
+//!   must therefore be deterministic, and give the same results in every release.
+//! - A commit through Tidelog's own API never lowers an offset. To rewind a group, use
+//!   [`Command::Seek`], which works even while members that use this API are running. A seek gives
+//!   the partition's owner a new epoch, so the owner's commits in flight are rejected.
 //! - Committed offsets never expire.
 //!
 //! The invariants are listed on [`Machine`], [`Group`] and [`Member`].

@@ -8,7 +8,8 @@ use tidelog_types::{MemberId, Timestamp, TopicId};
 use super::consumer_group::Revocation;
 use super::{Group, Member, Ownership, Partition};
 
-/// Collects one command's changes to partition ownership, so that they share one new epoch.
+/// Collects the changes that one command makes to partition ownership, so that the group epoch
+/// increases only once for all of them.
 ///
 /// [`Step::finish`] then updates the epochs of the group and of the affected members.
 pub(super) struct Step<'a> {
@@ -20,8 +21,8 @@ pub(super) struct Step<'a> {
     ownership_changed: bool,
     /// Members that gained or released a partition, and so get a new member epoch.
     reassigned: BTreeSet<MemberId>,
-    /// Members whose heartbeat response changes even if their epoch stays the same. They get a new
-    /// revision.
+    /// Members that must be sent a new heartbeat response, even if their epoch stays the same.
+    /// Their revision number is increased, which ends their long poll.
     notified: BTreeSet<MemberId>,
     /// The partitions of removed members, each with its preferred next owner.
     freed: BTreeMap<Partition, MemberId>,
@@ -47,8 +48,9 @@ impl<'a> Step<'a> {
         self.notified.insert(member.clone());
     }
 
-    /// Removes a member and frees its partitions. If a static member is being replaced, `successor`
-    /// is the preferred next owner of those that were not already moving to another member.
+    /// Removes a member and frees its partitions. `successor` is the static member that replaces
+    /// it, if any. The successor becomes the preferred owner of the freed partitions, except for
+    /// those that were already moving to another member.
     pub(super) fn remove(&mut self, id: &MemberId, successor: Option<&MemberId>) {
         let Some(member) = self.group.members.remove(id) else { return };
         self.group.remove_kafka_consumer(id);
@@ -75,8 +77,9 @@ impl<'a> Step<'a> {
         self.group.revocations.remove(&partition)?.to
     }
 
-    /// Grants a partition to a member. If the member already owns it, only the epoch recorded for
-    /// the grant changes, which makes the member resume from the committed offset.
+    /// Grants a partition to a member in the new epoch. An offset reset also calls this for the
+    /// partition's current owner: the new epoch tells the owner to resume from the committed
+    /// offset.
     pub(super) fn grant(&mut self, member: &MemberId, partition: Partition) {
         let granted = self.epoch;
         let Some(owner) = self.group.members.get_mut(member) else { return };
@@ -155,8 +158,8 @@ impl<'a> Step<'a> {
         let Some(revocation) = self.group.revocations.remove(&partition) else { return };
         self.set_revoking(owner, partition, false);
         if revocation.fenced {
-            // A seek reset the offset during the revocation. Start a new epoch, so that a commit of
-            // the owner's earlier progress cannot undo the seek.
+            // The offset was reset while the partition was being revoked. Grant the partition in a
+            // new epoch, so that the owner cannot undo the reset by committing its old position.
             self.grant(owner, partition);
         }
     }

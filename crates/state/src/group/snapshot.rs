@@ -19,8 +19,8 @@
 //!   protocol   only in version 2, see `kafka/snapshot.rs`
 //! ```
 //!
-//! Version 2 is written only while a group has Kafka state, so that older brokers can read the
-//! snapshots of a cluster that is being upgraded.
+//! Version 2 is written only while some group has state left by Kafka clients. Otherwise version 1
+//! is written, so that older brokers can still read the snapshots during an upgrade.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

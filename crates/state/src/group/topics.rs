@@ -1,4 +1,4 @@
-//! The topics that a group's subscriptions resolve to.
+//! The existing topics that a group's members subscribe to, by name or by pattern.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,8 +41,9 @@ impl Topics {
         self.matched.append(&mut newer.matched);
     }
 
-    /// Keeps the higher partition count of each topic. Counts never shrink, so a lower count means
-    /// that the proposer read stale metadata.
+    /// Raises each topic's partition count to its count in `earlier`, if that is higher. Topics
+    /// never lose partitions, so a lower count means that the broker that built the command had
+    /// stale metadata.
     pub(super) fn keep_partitions(&mut self, earlier: &Self) {
         for (name, (id, partitions)) in &mut self.known {
             if let Some((_, had)) = earlier.known.get(name).filter(|(known, _)| known == id) {

@@ -1,9 +1,11 @@
 //! Rules that a broker checks before it proposes a command.
 //!
-//! These rules are not part of [`Machine::apply`]. Existing logs hold commands that violate them,
-//! and older brokers accept such commands, so rejecting one while applying it would make replicas
-//! diverge. As a result, two concurrent requests can each pass and together violate a rule. A rule
-//! here must therefore only catch mistakes: no invariant may depend on it.
+//! [`Machine::apply`] cannot enforce these rules. Existing logs hold commands that violate them,
+//! and older brokers accept such commands, so replicas would diverge if newer brokers rejected
+//! them.
+//!
+//! Because the check happens before the proposal, two concurrent requests can each pass it and
+//! together violate a rule. The rules only catch users' mistakes: no invariant may depend on them.
 
 use tidelog_types::FeatureLevel;
 
@@ -55,9 +57,10 @@ impl Machine {
         lags(before).check_change_to(lags(&after)).map_err(invalid_config)
     }
 
-    /// Rejects config changes that need the feature level `kafka` if the cluster is below it, with
-    /// an error that tells the user to finalize the upgrade. The state machine would only report
-    /// them as unknown or invalid, because it must behave exactly like older brokers.
+    /// Rejects config changes that need the feature level `kafka` while the cluster is at a lower
+    /// level. The error tells the user to finalize the upgrade. Without this check, the state
+    /// machine would call the config unknown or invalid, because it must behave exactly like older
+    /// brokers.
     fn admit_at_level<'a>(
         &self,
         mut changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
@@ -73,9 +76,9 @@ impl Machine {
         self.require(FeatureLevel::KAFKA, &what)
     }
 
-    /// Checks a change to the cluster-wide topic defaults. Also checks every topic, because a topic
-    /// that overrides only the minimum or only the maximum compaction lag can conflict with the new
-    /// default for the other.
+    /// Checks a change to the cluster-wide topic defaults, and its effect on every topic. For
+    /// example, a topic's own `min.compaction.lag.ms` can exceed a new default for
+    /// `max.compaction.lag.ms`.
     fn admit_defaults(&self, changes: &[ConfigChange]) -> Result<(), Rejection> {
         self.admit_at_level(pairs(changes))?;
         let Some(after) = changed(&self.configs, pairs(changes)) else { return Ok(()) };

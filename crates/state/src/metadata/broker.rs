@@ -54,8 +54,8 @@ pub struct Address {
 pub struct BrokerSpec {
     /// The broker id.
     pub id: BrokerId,
-    /// The incarnation stored in the broker's data directory. It increases each time the broker
-    /// rejoins with an empty disk.
+    /// The broker's incarnation number, as stored in its data directory. The number increases each
+    /// time the broker rejoins with an empty disk.
     pub incarnation: Incarnation,
     /// The broker's rack. The replicas of a partition are spread across racks.
     pub rack: Option<String>,
@@ -140,9 +140,9 @@ impl Broker {
         broker
     }
 
-    /// Whether the broker was admitted to the cluster but has never registered its addresses. It
-    /// may have crashed before it stored its identity. In that case, an id that the cluster
-    /// assigned to it stays unused forever.
+    /// Whether the broker was admitted to the cluster but has never registered its addresses. This
+    /// state is permanent if the cluster assigned the broker's id and the broker crashed before it
+    /// stored that id on disk.
     pub(super) fn is_joining(&self) -> bool {
         self.incarnation_token != 0 && self.addresses.is_empty()
     }

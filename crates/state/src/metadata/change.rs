@@ -5,8 +5,8 @@ use tidelog_types::{BrokerId, RaftGroupId, TopicId};
 /// Identifies something that a command changed. Read the new state from the
 /// [`Machine`](super::Machine).
 ///
-/// Changes are only hints. After a restart or a snapshot, a broker has missed some and must check
-/// all of the metadata.
+/// Changes are only hints. A broker misses some of them when it restarts or installs a snapshot,
+/// and must then check all of the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
     /// The cluster was bootstrapped.

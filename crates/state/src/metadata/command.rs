@@ -73,9 +73,10 @@ pub enum Command {
         configs: Vec<(String, String)>,
         /// The random starting position for round-robin placement; see [`place`](super::place).
         rotation: u32,
-        /// Brokers that the proposer cannot reach. They start a partition's first election only if
-        /// no other replica can. From [`FeatureLevel::PLACEMENT`] on, they also get replicas only
-        /// if there are too few other brokers.
+        /// Brokers that the proposing broker cannot reach. One of them is chosen to start a
+        /// partition's first election only if all the partition's replicas are unreachable. From
+        /// [`FeatureLevel::PLACEMENT`] on, they get replicas only if there are too few other
+        /// brokers.
         unreachable: Vec<BrokerId>,
     },
     /// Deletes a topic. Its name can be reused immediately.
@@ -90,7 +91,8 @@ pub enum Command {
         /// The changes.
         changes: Vec<ConfigChange>,
     },
-    /// Records partition leaders. The first report for a partition makes it active.
+    /// Records which nodes lead which partitions. The first report for a partition marks the end of
+    /// its creation.
     ReportLeaders {
         /// One per partition.
         reports: Vec<LeaderReport>,
@@ -143,9 +145,9 @@ pub enum Command {
         /// The broker.
         broker: BrokerId,
     },
-    /// Raises the feature level irreversibly. An old broker that doesn't know this command cannot
-    /// apply the log past it, so propose it only after
-    /// [`Machine::check_finalize`](super::Machine::check_finalize) succeeds.
+    /// Raises the feature level irreversibly. Propose this only after
+    /// [`Machine::check_finalize`](super::Machine::check_finalize) succeeds: an old broker that
+    /// doesn't know the command could apply neither it nor any later log entry.
     FinalizeUpgrade {
         /// The new level.
         level: FeatureLevel,
@@ -165,8 +167,8 @@ pub enum Command {
         /// The replicas of each new partition, in partition order. The first replica is the
         /// preferred leader.
         assignments: Vec<Vec<BrokerId>>,
-        /// Brokers that the proposer cannot reach. They start a partition's first election only if
-        /// no other replica can.
+        /// Brokers that the proposing broker cannot reach. One of them is chosen to start a
+        /// partition's first election only if all the partition's replicas are unreachable.
         unreachable: Vec<BrokerId>,
     },
 }
@@ -236,10 +238,12 @@ pub struct MembersReport {
     pub at: LogPosition,
     /// The voters. A joint configuration is never reported.
     pub voters: Vec<NodeId>,
-    /// The version of the partition's replica assignment
-    /// ([`Partition::revision`](super::Partition::revision)) that the leader was working towards.
-    /// The leader reads this version first, then confirms its leadership with a quorum, and only
-    /// then reads the voters, so that a deposed leader cannot cause a replica to be deleted.
+    /// The version of the partition's replica assignment that the leader acted on; see
+    /// [`Partition::revision`](super::Partition::revision).
+    ///
+    /// A report from a deposed leader must never cause a replica to be deleted. The leader
+    /// therefore first reads this version, then confirms its leadership with a quorum, and only
+    /// then reads the voters.
     pub revision: u32,
 }
 
@@ -510,8 +514,8 @@ fn read_broker(reader: &mut Reader<'_>) -> Result<BrokerSpec, DecodeError> {
     Ok(BrokerSpec { id, incarnation, rack, addresses, software })
 }
 
-/// Reads a feature level above the lowest one. The lowest level is always encoded by leaving the
-/// field out, so that each value has only one encoding.
+/// Reads a feature level, and rejects the lowest level. That level is encoded by leaving the field
+/// out, and must not have a second encoding.
 pub(super) fn read_raised_level(reader: &mut Reader<'_>) -> Result<FeatureLevel, DecodeError> {
     let level = FeatureLevel(reader.u32()?);
     if level == FeatureLevel::FIRST { Err(reader.malformed()) } else { Ok(level) }

@@ -1,5 +1,6 @@
-//! The topic configs that exist below the feature level `kafka`: their Kafka names, valid values
-//! and defaults. From that level on, `config_spec` adds keys and widens the ranges.
+//! The topic configs that a cluster accepts before its feature level reaches `kafka`, with their
+//! Kafka names, valid values and defaults. `config_spec` defines the additional keys and the wider
+//! ranges that the cluster accepts from that level on.
 
 use std::fmt;
 
@@ -16,9 +17,9 @@ pub enum ConfigKey {
     /// `compression.type`: has no effect, because batches are stored as they were sent. Default:
     /// `producer`.
     CompressionType,
-    /// `delete.retention.ms`: how long a tombstone is kept after all replicas have compacted away
-    /// the records that it deletes. Default: 1 day. If it is too short, a slow consumer that reads
-    /// from the beginning can miss a deletion.
+    /// `delete.retention.ms`: how long a tombstone is kept after all replicas have removed the
+    /// earlier records with its key. Default: 1 day. If the time is too short, a slow consumer that
+    /// reads from the beginning can miss a deletion.
     DeleteRetentionMs,
     /// `durability`: when a write is acknowledged. With `fsync` (the default), a quorum has it on
     /// stable storage. With `replicated`, a quorum has handed it to the operating system, so the
@@ -108,8 +109,8 @@ impl ConfigKey {
         found.ok_or_else(|| InvalidConfig::UnknownKey { key: truncate(name) })
     }
 
-    /// The feature level required to set this key. An older broker would reject the key while newer
-    /// ones accept it, and their metadata would diverge.
+    /// The feature level required to set this key. Below that level, the cluster may have older
+    /// brokers that reject the key while newer ones accept it, so their metadata would diverge.
     #[must_use]
     pub const fn since(self) -> FeatureLevel {
         match self {
@@ -140,7 +141,8 @@ impl ConfigKey {
         self.rule().default_value()
     }
 
-    /// Parses a value, and validates it against the range below the feature level `kafka`.
+    /// Parses a value, and validates it against the range that a cluster accepts before its feature
+    /// level reaches `kafka`.
     ///
     /// # Errors
     /// If the value is invalid. The error describes the valid values.

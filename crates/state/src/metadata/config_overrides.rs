@@ -1,4 +1,5 @@
-//! The configs that are set in one scope, and the validation of changes to them.
+//! The configs that are set on one topic or as cluster-wide defaults, and the validation of changes
+//! to them.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use super::{ConfigKey, ConfigSpec, ConfigValue, InvalidConfig, Rejection};
 /// The set of config keys and values to accept, which depends on the cluster's feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Catalog {
-    /// The keys and values that [`ConfigKey`] defines, accepted below the feature level `kafka`.
+    /// The keys and values that [`ConfigKey`] defines. Only these are accepted until the cluster's
+    /// feature level reaches `kafka`.
     Base,
     /// The keys and values that [`ConfigSpec`] defines, which are a superset of `Base`.
     Kafka,
@@ -77,7 +79,8 @@ impl ConfigOverrides {
         texts
     }
 
-    /// Whether a key or a value is valid only in [`Catalog::Kafka`].
+    /// Whether any of these configs needs the feature level `kafka`, because of its key or its
+    /// value.
     pub(super) fn needs_kafka_catalog(&self) -> bool {
         !self.further.is_empty()
             || self.iter().any(|(key, value)| key.parse(&value.to_string()).is_err())

@@ -10,7 +10,8 @@ const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 /// The values that a config accepts, and its default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// A number in `min..=max`. -1 is also valid if `minus_one` describes its meaning.
+    /// A number in `min..=max`. If `minus_one` is set, -1 is valid too, and `minus_one` is the text
+    /// that explains what -1 means.
     Number { default: i64, min: i64, max: i64, unit: &'static str, minus_one: Option<&'static str> },
     /// A number from 0 to 1 with up to three decimals.
     Ratio { default_permille: u16 },
@@ -60,8 +61,8 @@ impl Rule {
         }
     }
 
-    /// Parses a config value. Kafka versions and replica lists have no `ConfigValue`, so validate
-    /// those with [`Rule::canonical`] instead.
+    /// Parses a config value. Don't use this for [`Rule::Version`] or [`Rule::Replicas`], whose
+    /// values `ConfigValue` cannot represent. Validate those with [`Rule::canonical`].
     pub(super) fn parse(self, text: &str) -> Option<ConfigValue> {
         match self {
             Self::Number { min, max, minus_one, .. } => text

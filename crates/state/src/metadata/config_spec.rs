@@ -39,7 +39,7 @@ pub enum ConfigType {
 #[derive(Debug, PartialEq, Eq)]
 pub struct ConfigSpec {
     name: &'static str,
-    /// The config's key, if the config also exists below the feature level `kafka`.
+    /// The matching [`ConfigKey`]. `None` for a config that needs the feature level `kafka`.
     key: Option<ConfigKey>,
     pub(super) rule: Rule,
     has_effect: bool,
@@ -64,7 +64,7 @@ impl ConfigSpec {
         self.name
     }
 
-    /// The config's key, if it also exists below the feature level `kafka`.
+    /// The matching [`ConfigKey`]. `None` for a config that needs the feature level `kafka`.
     #[must_use]
     pub const fn key(&self) -> Option<ConfigKey> {
         self.key

@@ -28,9 +28,10 @@ impl Machine {
         Err(Rejection::new(ErrorCode::Unsupported, message))
     }
 
-    /// Checks that the feature level allows this command. Call this before proposing it: an older
-    /// broker cannot apply the log past a command that it doesn't know, even a rejected one. The
-    /// check cannot become stale, because the level never goes down.
+    /// Checks that the cluster's feature level allows this command. Call this before proposing the
+    /// command. Rejecting it later is not enough: an older broker stops applying the log at any
+    /// command that it cannot decode. A successful check stays valid, because the level never goes
+    /// down.
     ///
     /// # Errors
     /// See [`Machine::require`].

@@ -202,9 +202,11 @@ impl Machine {
         live.flat_map(groups)
     }
 
-    /// Whether the node should host a replica of the partition. That is so if the node is a voter,
-    /// if the partition is assigned to its broker, or if the partition is moving off the node but
-    /// its Raft group may still need it.
+    /// Whether the node should host a replica of the partition. It should if any of these holds:
+    /// - The node is a voter of the partition's Raft group.
+    /// - The partition is assigned to the node's broker.
+    /// - The partition is moving off the node, but the Raft group may still need the node for a
+    ///   quorum.
     #[must_use]
     pub fn belongs_on(&self, node: NodeId, partition: &Partition) -> bool {
         if partition.has_released(node) {
@@ -377,9 +379,9 @@ impl Machine {
         Outcome::Reported { accepted }
     }
 
-    /// Stops waiting for a node to delete its replicas of a deleted topic, wherever `gone(node,
-    /// topic)` is true. Drops a topic once no node is left to wait for. Returns the number of
-    /// topics affected.
+    /// Updates the deleted topics that are waiting for nodes to delete their replicas. A topic
+    /// stops waiting for each node for which `gone(node, topic)` is true, and is dropped from the
+    /// metadata once it waits for no node. Returns the number of topics that changed.
     pub(super) fn forget_deleted(
         &mut self,
         gone: impl Fn(NodeId, TopicId) -> bool,

@@ -28,10 +28,11 @@
 //! 2. The first leader's report makes it [`PartitionState::Active`]. From then on, a broker with no
 //!    data for the partition must not bootstrap it again, because that could discard committed
 //!    records.
-//! 3. [`Command::MovePartitions`] changes the target, and the partition's leader changes the Raft
-//!    membership to match. An old replica is first *leaving*, and then *released* once the Raft
-//!    group no longer needs it. Only then does its broker delete the data. [`evacuate`],
-//!    [`rebalance`] and [`change_replication_factor`] compute such moves.
+//! 3. [`Command::MovePartitions`] assigns the partition to other brokers, and the partition's
+//!    leader changes the Raft membership to match. An old replica is *leaving* while the Raft group
+//!    may still need it, and *released* after that. Its broker deletes the data only once the
+//!    replica is released. [`evacuate`], [`rebalance`] and [`change_replication_factor`] compute
+//!    such moves.
 //! 4. [`Command::DeleteTopic`] frees the name immediately. The topic stays [`TopicState::Deleting`]
 //!    until every node has reported that its data is gone.
 //!

@@ -10,12 +10,16 @@
 //!    replica.
 //! 3. *Gone.* The node has reported the deletion, and the partition can be assigned to it again.
 //!
-//! A node that is deleting its replica must never become a voter again, even if it or a leader has
-//! stale metadata. Two rules ensure this. First, a leader reads the target's revision (its version
-//! number) *before* it confirms its leadership with a quorum, and its report releases nodes only if
-//! that revision is still current. Second, a leader acts only on a target that it has read since it
-//! was elected. So any leader that could add the node back has either seen the release or been
-//! deposed.
+//! A node that is deleting its replica must never become a voter again, even if the node or a
+//! leader has stale metadata. Two rules ensure this:
+//!
+//! - Each target has a version number, its *revision*. A leader reads the revision, then confirms
+//!   its leadership with a quorum, and then reports the voters with that revision. The report
+//!   releases nodes only if the revision is still current.
+//! - A leader acts only on a target that it read after it was elected.
+//!
+//! So a leader with an older target that still lists the node has been deposed, and cannot add the
+//! node back. Every other leader has seen the target that drops the node.
 
 use std::collections::BTreeSet;
 
@@ -63,8 +67,7 @@ impl Machine {
     }
 
     /// Records the voters that partition leaders have reported. Once a partition's voters match its
-    /// assigned replicas, the nodes that it is moving off are released, which lets them delete
-    /// their data.
+    /// assigned replicas, its old nodes are *released*: they may now delete their replicas.
     pub(super) fn report_members(
         &mut self,
         reports: &[MembersReport],
@@ -76,9 +79,9 @@ impl Machine {
             let target: BTreeSet<NodeId> = self.target_nodes(known).into_iter().collect();
             let Some(partition) = self.live_partition_mut(*group) else { continue };
             let is_newer = partition.voters_at.is_none_or(|known| known < *at);
-            // A leader may report the same membership again. That matters if the partition has
-            // since been reassigned to exactly these voters, because the removed replicas may now
-            // be deleted.
+            // Don't ignore a repeated report of the same voters. The partition may since have been
+            // reassigned to exactly these voters, and the report then lets the old nodes delete
+            // their replicas.
             let is_same = partition.voters_at == Some(*at);
             let matches_target = partition.revision == *revision
                 && voters.iter().copied().collect::<BTreeSet<_>>() == target;
@@ -117,8 +120,8 @@ impl Machine {
         Outcome::Reported { accepted }
     }
 
-    /// Stops waiting for the nodes that `is_gone` selects to delete their replicas of moved
-    /// partitions. Those nodes no longer exist, so they will never report it.
+    /// Stops waiting for nodes that no longer exist to delete their replicas of moved partitions,
+    /// because they will never report the deletion. `is_gone` identifies those nodes.
     pub(super) fn forget_left(&mut self, is_gone: impl Fn(NodeId) -> bool) {
         let partitions = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
         for partition in partitions {
@@ -189,9 +192,9 @@ impl Machine {
 }
 
 impl Partition {
-    /// Updates the list of nodes that the partition is moving off (`leaving`). Adds the nodes that
-    /// hold a replica (`holders`) but are not in the new assignment (`target`), and removes the
-    /// nodes that are in it.
+    /// Updates `leaving`, the list of nodes that the partition is moving off, for the new
+    /// assignment `target`. `holders` are the nodes that have a replica. Each holder outside
+    /// `target` is added to the list, and each node in `target` is removed from it.
     fn leave(&mut self, holders: BTreeSet<NodeId>, target: &[NodeId]) {
         assert!(
             !target.iter().any(|node| self.has_released(*node)),

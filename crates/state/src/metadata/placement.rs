@@ -13,11 +13,13 @@ struct Slot {
 
 /// Chooses `replication_factor` brokers for each partition. The first is the preferred leader.
 ///
-/// The brokers form a ring. Leaders are assigned round-robin from position `rotation`, so leader
-/// counts differ by at most one. Each follower comes from the rack with the fewest replicas of the
-/// partition, and ties go to the next broker in the ring. Each time the leaders have gone around
-/// the ring, the followers shift by one position, so that a broker shares partitions with all other
-/// brokers. A broker without a rack counts as its own rack.
+/// The brokers are arranged in a ring. The partitions' leaders are assigned round-robin, starting
+/// at position `rotation`, so the number of leaders per broker differs by at most one.
+///
+/// Each follower comes from the rack with the fewest replicas of the partition. A broker without a
+/// rack counts as its own rack. In a tie, the next broker in the ring wins. After each full round
+/// of leaders, the search for followers starts one position later, so that every broker shares
+/// partitions with all other brokers.
 ///
 /// # Panics
 /// If there are no brokers, or fewer brokers than `replication_factor`.
@@ -33,8 +35,9 @@ pub fn place<'a>(
     let slots = ring.len() as u64;
     let place_one = |partition: u32| {
         let leader = (u64::from(rotation) + u64::from(partition)) % slots;
-        // A lap is one pass of the leaders around the ring of brokers. Count laps from partition 0,
-        // so that each full lap is balanced wherever in the ring it starts.
+        // A lap is a run of partitions in which each broker is the leader once. Start the first lap
+        // at partition 0 instead of at the ring's first broker. Every full lap then spreads its
+        // replicas evenly, whatever `rotation` is.
         let lap = u64::from(partition) / slots + u64::from(rotation) / slots;
         replicas(&ring, racks, leader as usize, lap, replication_factor as usize)
     };
@@ -68,8 +71,8 @@ fn replicas(
     lap: u64,
     replicas: usize,
 ) -> Vec<BrokerId> {
-    // Followers are chosen from the brokers after the leader in the ring. Each time the leaders
-    // have gone around the ring (a lap), the search starts one position later.
+    // Search for followers among the brokers that come after the leader in the ring. `lap` counts
+    // the full rounds of leaders so far, and each round starts the search one position later.
     let others = ring.len() - 1;
     let shift = if others == 0 { 0 } else { (lap % others as u64) as usize };
     let slot = |n: usize| ring[(leader + 1 + (shift + n) % others) % ring.len()];

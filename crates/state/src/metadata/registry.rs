@@ -202,8 +202,9 @@ impl Machine {
         self.eligible_brokers().map(|broker| broker.id).filter(move |taker| *taker != id)
     }
 
-    /// The partitions that would block a drain of `id`: they have a replica on `id` or on another
-    /// draining broker, and more replicas than there would be brokers left.
+    /// The partitions that prevent draining broker `id`, because their replication factor exceeds
+    /// the number of brokers that would remain. Only partitions with a replica on `id` or on
+    /// another draining broker are considered.
     pub fn partitions_blocking_drain(
         &self,
         id: BrokerId,

@@ -45,12 +45,12 @@ use crate::codec::{Reader, Writer};
 /// The newest snapshot version that this build reads and writes.
 pub const VERSION: u8 = 5;
 
-/// The snapshot version written once the cluster is above the first feature level, unless a config
-/// that needs the feature level `kafka` is set.
+/// The snapshot version for a cluster above the lowest feature level, as long as none of its
+/// configs needs the feature level `kafka`.
 const VERSION_OF_BASE_CONFIGS: u8 = 4;
 
-/// The snapshot version written while the cluster is at the first feature level. It is also the
-/// lowest version used to encode a single topic or broker.
+/// The snapshot version for a cluster at the lowest feature level. A topic or broker that is
+/// encoded on its own also uses this version, unless it needs a newer one.
 const VERSION_OF_FIRST_LEVEL: u8 = 3;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {

@@ -5,10 +5,10 @@
 //!   listener "software" | host "version commit level_min level_max" | port 1
 //! ```
 //!
-//! Encoding it as an address keeps it compatible with builds that predate feature levels. Such a
-//! build treats it as one more address, and preserves it in snapshots. When that build registers
-//! itself, it replaces its own addresses and so drops the entry. The metadata therefore shows each
-//! broker's version with any mix of builds, even after a downgrade.
+//! The version is encoded as a fake address for compatibility with old builds that predate feature
+//! levels. An old build treats the entry as one more address, and preserves it in snapshots. When a
+//! broker is downgraded to an old build and registers again, it replaces all its addresses, which
+//! drops its outdated entry. The recorded versions are therefore correct with any mix of builds.
 
 use std::fmt;
 

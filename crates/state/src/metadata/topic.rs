@@ -96,8 +96,8 @@ pub struct Leaving {
 /// Invariants:
 /// - A node that the partition is assigned to (`replicas`) is never in `leaving`.
 /// - Every node that may have a replica is in `voters`, `replicas` or `leaving`.
-/// - A node that was told to delete its replica (released) stays released until it reports the
-///   deletion.
+/// - Once a node has been told to delete its replica, it stays marked as `released` until it
+///   reports the deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// Whether the partition has had a leader.
@@ -107,12 +107,12 @@ pub struct Partition {
     /// The voters last reported by the leader, or the initial voters before any report. A broker
     /// that returns with an empty disk is a new node, and is not listed until it is added again.
     pub voters: Vec<NodeId>,
-    /// The position of the reported membership in the partition's log. `None` for the initial
-    /// voters.
+    /// The position, in the partition's Raft log, of the membership entry that `voters` comes from.
+    /// `None` for the initial voters.
     pub voters_at: Option<LogPosition>,
-    /// The version of the replica assignment, incremented whenever `replicas` changes. Removed
-    /// nodes may delete their data only after the leader has reported its voters for the current
-    /// version.
+    /// The version of the replica assignment, incremented whenever `replicas` changes. A node that
+    /// was removed from the assignment may delete its replica only after a leader has sent a report
+    /// of its voters that carries the current version.
     pub revision: u32,
     /// The nodes whose replicas are to be removed, in ascending order.
     pub leaving: Vec<Leaving>,
@@ -136,8 +136,8 @@ impl Partition {
         self.leaving.iter().any(|leaving| leaving.node == node && !leaving.released)
     }
 
-    /// The brokers involved in the partition: those it is assigned to, those of its voters, and
-    /// those it is moving off but may still need for a quorum.
+    /// All brokers that the partition uses: the assigned brokers, the brokers of its Raft voters,
+    /// and the brokers that it is moving off but may still need for a quorum.
     #[must_use]
     pub fn brokers(&self) -> BTreeSet<BrokerId> {
         let voters = self.voters.iter().map(|node| node.broker);
@@ -146,7 +146,7 @@ impl Partition {
         self.replicas.iter().copied().chain(voters).chain(needed).collect()
     }
 
-    /// Whether `counts` is true for a majority of the last reported voters.
+    /// Whether a majority of the last reported voters satisfy the predicate `counts`.
     #[must_use]
     pub fn has_majority(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
         self.voters.iter().filter(|node| counts(node)).count() > self.voters.len() / 2

@@ -3,11 +3,11 @@
 //!
 //! The leader advances the goal, and each replica compacts its own log up to it in the background.
 //!
-//! A tombstone can be removed only after every replica has removed the records that it deletes.
-//! Otherwise a replica that still has the old value, or copies it from another replica, would
-//! resurrect the key. So the leader first checks that all replicas have compacted up to some
-//! offset. The log below that offset is then *mature*, and `delete.retention.ms` starts to count
-//! for its tombstones.
+//! A tombstone can be removed only after every replica has removed the earlier records with its
+//! key. Otherwise a replica that still has the old value, or copies it from another replica, would
+//! bring the deleted key back. So the leader first checks that all replicas have compacted up to
+//! some offset. The log below that offset is then called *mature*. Its tombstones can be removed
+//! `delete.retention.ms` later.
 
 use std::time::Duration;
 
@@ -22,8 +22,8 @@ pub struct Compaction {
     pub to: Offset,
     /// Below this offset, tombstones are removed too.
     pub tombstones_to: Offset,
-    /// The compacted prefix of the log whose tombstones can be removed once `delete.retention.ms`
-    /// has passed.
+    /// The prefix of the log that all replicas have compacted, while its tombstones wait for
+    /// `delete.retention.ms` to pass. `None` if no tombstones are waiting.
     pub mature: Option<Mature>,
 }
 
@@ -74,8 +74,8 @@ impl Compaction {
         closed: &[Closed],
     ) -> Option<Offset> {
         let settled = before(now, policy.lag_min);
-        // With no minimum compaction lag, ignore the append times. If a leader's clock once jumped
-        // ahead, they stay in the future for a long time and would block compaction.
+        // If `min.compaction.lag.ms` is 0, ignore the segments' append times. They can be far in
+        // the future if a leader's clock once jumped ahead, and would then block compaction.
         let is_settled =
             |segment: &&Closed| policy.lag_min.is_zero() || segment.append_time <= settled;
         let count = closed.iter().take_while(is_settled).count();
@@ -106,9 +106,9 @@ impl Compaction {
         (mature.since <= before(now, policy.delete_retention)).then_some(mature.offset)
     }
 
-    /// The offset that the leader next waits for all replicas to compact up to. Once they have,
-    /// `delete.retention.ms` starts to count for the tombstones below it. `None` if it is still
-    /// counting for an earlier range, or if there is no new range to wait for.
+    /// The offset up to which all replicas must compact before `delete.retention.ms` can start for
+    /// more tombstones. `None` while earlier tombstones are still waiting for that time to pass, or
+    /// if tombstones are already being removed from the whole compacted range.
     #[must_use]
     pub fn to_mature(&self) -> Option<Offset> {
         (self.mature.is_none() && self.to > self.tombstones_to).then_some(self.to)
@@ -147,8 +147,8 @@ pub struct Goal {
     pub to: Offset,
     /// All replicas have compacted up to this offset.
     pub mature_to: Offset,
-    /// Remove the tombstones in the range that all replicas have compacted
-    /// ([`Compaction::mature`]), if that range ends at or before this offset.
+    /// Allows tombstones to be removed below this offset. It has an effect only if it covers the
+    /// whole prefix that all replicas have compacted, [`Compaction::mature`].
     pub tombstones_to: Offset,
 }
 

@@ -1,4 +1,5 @@
-//! The inputs and outputs of the [`Sequencer`](super::Sequencer).
+//! The inputs and outputs of the [`Sequencer`](super::Sequencer), which orders producers' batches
+//! into log entries on a partition's leader.
 
 use std::fmt;
 
@@ -55,8 +56,8 @@ pub struct Sealed {
 /// The result of proposing an entry to Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settlement {
-    /// The entry was committed and applied. Its batches were either appended
-    /// ([`Outcome::Appended`]), or skipped because the entry was out of order ([`Outcome::Void`]).
+    /// The entry was committed and applied. The outcome is [`Outcome::Appended`] if its batches
+    /// took effect, or [`Outcome::Void`] if they were skipped because an earlier entry is missing.
     Applied(Outcome),
     /// Raft rejected the proposal. The entry is not in the log and never will be.
     Refused,
@@ -74,8 +75,8 @@ pub enum BatchOutcome {
         /// When the batch was appended.
         append_time: Timestamp,
     },
-    /// The batch was not written. Offer it again once the sequencer has restarted, in the original
-    /// order, or tell the producer to retry.
+    /// The batch was not written. The caller must either tell the producer to retry, or resubmit
+    /// such batches in their original order once the sequencer has restarted.
     Again,
     /// The batch may have been written. An idempotent producer finds out by retrying.
     Unknown,
@@ -116,13 +117,12 @@ pub enum StartError {
         /// The last applied entry.
         applied: Option<LogPosition>,
     },
-    /// An entry that Raft was reported to have rejected ([`Settlement::Refused`]) was applied after
-    /// all.
+    /// The state machine has applied an entry that the sequencer believed Raft had rejected
+    /// ([`Settlement::Refused`]).
     OtherOrdinal {
-        /// The sequence number of the term's next entry, according to the results reported to the
-        /// sequencer.
+        /// The sequence number that the sequencer expected the term's next entry to have.
         expected: u64,
-        /// The sequence number of the term's next entry, according to the state machine.
+        /// The sequence number that the state machine expects the term's next entry to have.
         applied: u64,
     },
     /// The sequencer is not in [`State::Drained`], for example because entries are still in flight.

@@ -2,8 +2,8 @@
 
 use tidelog_types::{Offset, Term};
 
-/// The maximum number of epochs to remember. The oldest are dropped first, and their end offsets
-/// can then no longer be looked up, just as after retention.
+/// The maximum number of leader epochs to remember. The oldest are dropped first. Clients then
+/// cannot look up where those epochs ended, as if retention had deleted their records.
 pub(super) const EPOCHS_MAX: usize = 1_000;
 
 /// The first offset of each leader epoch that has, or may still get, records.

@@ -15,24 +15,25 @@ pub enum Event<'a> {
     Membership,
     /// One or more record batches, stamped with their offsets.
     Records {
-        /// The entry's sequence number within its term, from 0. An entry whose number is not the
-        /// next one is skipped (see `void`) and doesn't advance the sequence.
+        /// The entry's sequence number within its term, starting at 0. If it is not the next
+        /// expected number, the entry is skipped (see `void`) and the expected number stays the
+        /// same.
         ordinal: u64,
         /// The offset of the entry's first record: the high watermark before it.
         base_offset: Offset,
         /// Whether the entry is skipped because its `ordinal` was out of order when it was
         /// appended. A skipped entry takes no offsets and has no effect.
         void: bool,
-        /// When the leader appended the entry. The log raises it to the previous entry's time if
-        /// the leader's clock was behind that.
+        /// When the leader appended the entry. If the leader's clock was behind the previous
+        /// entry's append time, this is that entry's time instead.
         append_time: Timestamp,
         /// The headers of the entry's batches, in order.
         batches: &'a [batch::Info],
     },
     /// A retention or compaction command.
     Command {
-        /// When the leader appended the entry. The log raises it to the previous entry's time if
-        /// the leader's clock was behind that.
+        /// When the leader appended the entry. If the leader's clock was behind the previous
+        /// entry's append time, this is that entry's time instead.
         append_time: Timestamp,
         /// The decoded command.
         command: Command,
@@ -52,7 +53,7 @@ pub enum Outcome {
         append_time: Timestamp,
     },
     /// The entry was skipped because an entry that the leader proposed before it is missing from
-    /// the log. Its batches must be offered again.
+    /// the log. The leader must put the skipped batches into a new entry.
     Void,
     /// A trim command was applied.
     Trimmed {

@@ -14,8 +14,8 @@ use crate::DecodeError;
 /// - `log_start <= high_watermark`, and neither decreases.
 /// - `high_watermark` is the number of offsets taken by the applied entries.
 /// - Entries are applied exactly once, in index order, and terms never decrease.
-/// - Within a term, the record entries that take effect have the sequence numbers (ordinals) 0, 1,
-///   2, …
+/// - The entries that hold records are numbered within each term. Those that take effect have
+///   consecutive numbers (ordinals), starting at 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Machine {
     pub(super) applied: Option<LogPosition>,
@@ -113,7 +113,7 @@ impl Machine {
         self.high_watermark
     }
 
-    /// The largest append time of a record or command entry so far.
+    /// The latest append time of any applied entry that holds records or a command.
     #[must_use]
     pub const fn append_time(&self) -> Timestamp {
         self.append_time

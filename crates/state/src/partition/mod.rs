@@ -37,10 +37,11 @@
 //! # Ordinals
 //!
 //! The Raft layer can reject one proposal and accept the next, for example when the leader's lease
-//! briefly expires. That would leave a gap in a producer's sequence. To prevent it, the sequencer
-//! gives each entry an *ordinal*, which counts 0, 1, 2 and so on within a term. An entry with an
-//! unexpected ordinal is *void*: it stays in the Raft log, but takes no offsets and has no effect.
-//! The sequencer then restarts from the applied state, and the batches are offered again in order.
+//! briefly expires. That would leave a gap in a producer's sequence numbers. To prevent such gaps,
+//! the sequencer numbers its entries 0, 1, 2 and so on within a term. This number is the entry's
+//! *ordinal*. An entry with an unexpected ordinal is *void*: it stays in the Raft log, but takes no
+//! offsets and has no effect. After a rejected or void entry, the sequencer restarts from the
+//! applied state, and the leader submits the unwritten batches again in their original order.
 //!
 //! # Retention and compaction
 //!

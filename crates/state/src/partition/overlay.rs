@@ -1,4 +1,4 @@
-//! The idempotent batches that the sequencer has accepted but not yet seen applied.
+//! Tracks the batches of idempotent producers that the leader has accepted but not yet applied.
 
 use std::collections::{BTreeMap, VecDeque};
 

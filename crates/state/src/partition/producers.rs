@@ -8,26 +8,27 @@ use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp, bat
 /// flight.
 pub const BATCHES_REMEMBERED: usize = 5;
 
-/// The maximum number of producers tracked per partition. 10,000 take about 3 MB. A lower limit
-/// rejects new producers with `RESOURCE_EXHAUSTED` sooner, and a higher one costs memory and
-/// snapshot size.
+/// The maximum number of producers tracked per partition. Tracking 10,000 takes about 3 MB. With a
+/// lower limit, new producers are rejected with `RESOURCE_EXHAUSTED` sooner. A higher limit needs
+/// more memory and makes snapshots larger.
 pub const PRODUCERS_MAX: u32 = 10_000;
 
-/// A partition forgets a producer after 24 hours without a write, measured in append time, unless
-/// the partition's producer table is nearly empty.
+/// How long a partition remembers a producer after its last write: 24 hours, measured by the append
+/// times of log entries. Producers don't expire while the partition tracks only a few.
 pub const PRODUCER_EXPIRY_MS: i64 = 24 * 60 * 60 * 1_000;
 
-/// Idle producers expire only while the producer table holds more than its capacity divided by this
-/// number. Some Kafka clients fail permanently when a partition has forgotten them, so the
-/// partition keeps idle producers while they cost little memory.
+/// Idle producers expire only while the producer table is more than `1 / EXPIRY_FROM_SHARE` full.
+/// Some Kafka clients fail permanently when a partition has forgotten them, so the partition keeps
+/// idle producers while they cost little memory.
 ///
-/// Older builds expire every idle producer. That cannot make replicas diverge, because applying an
-/// entry never depends on the table. Only the leader's sequencer reads it.
+/// Older builds expire every idle producer, so their tables can differ. The replicas' logs still
+/// agree, because the table never affects how an entry is applied. Only the leader reads the table,
+/// to decide whether to accept a batch.
 const EXPIRY_FROM_SHARE: usize = 10;
 
-/// A producer is never evicted from a full table within 10 minutes of its last write. That is well
-/// above the 2 minutes for which clients retry, because a retry by an evicted producer could be
-/// written twice.
+/// How long after its last write a producer is safe from eviction from a full table: 10 minutes. A
+/// retry by an evicted producer could be written twice, so this is well above the 2 minutes for
+/// which clients retry.
 pub const PRODUCER_KEPT_MS_MIN: i64 = 10 * 60 * 1_000;
 
 /// The limits of a producer table. They are stored in snapshots, so that a build with different
@@ -71,8 +72,9 @@ impl BatchId {
 
     /// Whether the whole batch certainly precedes `sequence`.
     ///
-    /// Sequence numbers wrap, so this returns false across a wrap and for distances of half the
-    /// range or more. A wrong `true` would tell the producer that an unwritten batch was written.
+    /// Sequence numbers wrap around, so the order can be ambiguous. This returns false if the
+    /// numbers wrapped in between, or are at least half their range apart. A wrong `true` would
+    /// tell the producer that an unwritten batch was written.
     pub(super) fn precedes(&self, sequence: i32) -> bool {
         const HALF_RANGE: i64 = 1 << 30;
         let end = i64::from(self.base_sequence) + i64::from(self.count);
@@ -118,8 +120,9 @@ impl Producer {
 
 /// The idempotent producers of a partition.
 ///
-/// The table depends only on the record entries. Every replica therefore has the same table, and so
-/// does the leader's sequencer once it has learned that those entries were applied.
+/// The table is computed only from the log entries that hold records, so every replica has the same
+/// table. The leader's sequencer keeps its own copy, and updates it when it learns that an entry
+/// was applied.
 ///
 /// Invariants: there are at most `producers_max` producers, and `by_age` lists each of them once,
 /// under its last append time.

@@ -9,11 +9,14 @@
 //!    └──────────── settled: lost, or end ──────> Ended <──────────┘
 //! ```
 //!
-//! The Raft layer can reject one proposal and accept the next. Entries carry consecutive numbers
-//! (ordinals), so every replica skips that next entry (it is *void*) and the log stays in order.
-//! But the sequencer has checked later batches on the assumption that both entries would commit. It
-//! therefore stops accepting batches, waits until each entry in flight has a result (*settles*),
-//! forgets the batches in flight, and restarts from the applied state.
+//! The Raft layer can reject one proposed entry and accept the next. To keep the log in order,
+//! entries carry consecutive numbers (ordinals), and every replica skips an entry that follows a
+//! gap. A skipped entry is called *void*.
+//!
+//! After a gap, the sequencer's own state is wrong, because it checked later batches on the
+//! assumption that all earlier ones would commit. So it stops accepting batches and waits until
+//! every entry in flight has a result (has *settled*). It then forgets the batches in flight and
+//! restarts from the state machine's state.
 
 use std::collections::BTreeMap;
 
@@ -57,8 +60,8 @@ struct Entry {
 /// Invariants:
 /// - At most one sequencer has entries in flight in a term, and each entry's result is reported
 ///   exactly once.
-/// - `producers` equals the state machine's producer table after the entries whose results are
-///   known.
+/// - `producers` equals the producer table that the state machine had after applying the entries
+///   whose results the sequencer has processed.
 /// - An entry takes effect only if all entries proposed before it did, because entries are numbered
 ///   consecutively and replicas skip one that is out of order.
 /// - Results are returned in the order in which the batches were accepted.
@@ -81,8 +84,9 @@ impl Sequencer {
     /// Starts the sequencer for the leader of `term`. `machine` must have applied the leader's
     /// no-op entry, so that it includes every batch committed in earlier terms.
     ///
-    /// To replace a sequencer that ended in the same term, first propose another entry and wait
-    /// until it is applied. None of the old sequencer's entries can then still be in flight.
+    /// If an earlier sequencer ended in the same term, some of its entries may still be in flight.
+    /// Before starting a new one, propose any entry and wait until it is applied. All earlier
+    /// entries are then finished too.
     ///
     /// # Errors
     /// If the last applied entry is from another term.
@@ -120,7 +124,8 @@ impl Sequencer {
         self.state
     }
 
-    /// How many entries were handed out for proposing to Raft and have no result yet.
+    /// The number of entries that the caller has taken to propose to Raft, and whose results are
+    /// not known yet.
     #[must_use]
     pub fn entries_in_flight(&self) -> usize {
         self.in_flight.len()
@@ -241,8 +246,8 @@ impl Sequencer {
     }
 
     /// Checks that the clock has not jumped forward, so that retention can delete records based on
-    /// `now`. The first call compares `now` with `earlier`, a time that a correct clock has reached
-    /// or will soon reach.
+    /// `now`. Each call compares `now` with the time of the previous check. The first call uses
+    /// `earlier` instead, which must not be far ahead of the real time.
     ///
     /// # Errors
     /// If the clock is more than [`CLOCK_STEP_MS_MAX`](super::CLOCK_STEP_MS_MAX) ahead of the
@@ -256,8 +261,8 @@ impl Sequencer {
     fn check(&self, batch_id: &BatchId, now: Timestamp) -> Result<(), Decision> {
         let applied = self.producers.find(batch_id.producer);
         let newest = self.expected(batch_id.producer);
-        // An idle producer may be evicted before this batch is applied, so it needs a free slot in
-        // the table just like a new producer.
+        // A producer that has been idle for long may be evicted from the producer table before this
+        // batch is applied. Treat it like a new producer, which needs room in the table.
         let is_kept = self.overlay.contains(batch_id.producer)
             || applied.is_some_and(|it| now.0 - it.append_time().0 < PRODUCER_KEPT_MS_MIN);
         match check_sequence(batch_id, newest) {
@@ -283,9 +288,9 @@ impl Sequencer {
         {
             return Decision::Duplicate { base_offset, append_time };
         }
-        // Clients treat DUPLICATE_SEQUENCE_NUMBER as success, so return it only for a batch that
-        // entirely precedes the remembered ones. An overlapping batch was split differently, and
-        // may contain unwritten records.
+        // Clients treat DUPLICATE_SEQUENCE_NUMBER as success. Return it only if the whole batch
+        // precedes the oldest batch that the partition remembers for this producer. A batch that
+        // overlaps the remembered ones has different boundaries, and may contain unwritten records.
         let oldest = applied.and_then(|producer| producer.batches.front());
         Decision::Reject(match oldest {
             Some(oldest) if batch_id.precedes(oldest.base_sequence) => ErrorCode::DuplicateSequence,
@@ -324,9 +329,10 @@ impl Sequencer {
         }
     }
 
-    /// Returns the batch results of the oldest entries in flight, up to the first entry that has no
-    /// result. If the sequencer has stopped and nothing is in flight, also returns the batches that
-    /// were never proposed, for a retry.
+    /// Collects the batch results that are ready, in order. Starts at the oldest entry in flight
+    /// and stops at the first entry that has no result yet. If the sequencer has stopped and no
+    /// entry remains in flight, the batches that were never proposed also get a result, which asks
+    /// for a retry.
     fn take_results(&mut self) -> Vec<BatchResult> {
         let mut results = Vec::new();
         while let Some(first) = self.in_flight.first_entry() {

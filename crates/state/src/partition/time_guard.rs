@@ -4,16 +4,17 @@ use std::fmt;
 
 use tidelog_types::Timestamp;
 
-/// The largest clock advance between two retention checks that is trusted: 1 hour. A lower limit
-/// delays retention after a long idle period, and a higher one lets a wrong clock delete more
+/// How far the clock may advance between two retention checks and still be trusted: 1 hour. A lower
+/// limit delays retention after a long idle period, and a higher one lets a wrong clock delete more
 /// records.
 pub const CLOCK_STEP_MS_MAX: i64 = 60 * 60 * 1_000;
 
-/// The leader's clock has advanced too far since the last retention check to be trusted.
+/// The error for a leader's clock that has jumped too far forward since the last retention check.
 ///
-/// The check compares the clock with a reference time, the last reading that it trusted. Each
-/// failed check advances that time by [`CLOCK_STEP_MS_MAX`], or by a thousandth of the gap if that
-/// is more. If the clock is right, retention therefore resumes by itself.
+/// The check compares the clock with a reference time, which is the last trusted clock reading.
+/// Each failed check moves the reference time forward by [`CLOCK_STEP_MS_MAX`], or by a thousandth
+/// of the jump if that is more. If the clock was right after all, the reference time eventually
+/// catches up and retention resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockJump {
     /// How far the clock is ahead of the last trusted time.
@@ -37,9 +38,10 @@ pub(super) struct TimeGuard {
 }
 
 impl TimeGuard {
-    /// Checks that retention can trust `now`. The first call compares it with `earlier`, a time
-    /// that a correct clock has reached or will soon reach. The last append time is not a safe
-    /// value for `earlier`, because the clock may already have jumped when that entry was appended.
+    /// Checks that the clock reading `now` is safe to use for retention. The first call has no
+    /// previous reading to compare with, so it uses `earlier`, which must not be far ahead of the
+    /// real time. Don't pass the append time of the last log entry: the clock may already have
+    /// jumped when that entry was appended.
     pub(super) fn admit(&mut self, now: Timestamp, earlier: Timestamp) -> Result<(), ClockJump> {
         const NONE: Timestamp = Timestamp(0);
         if self.reference == NONE {
@@ -50,8 +52,8 @@ impl TimeGuard {
         let is_empty = self.reference == NONE;
         let ahead_ms = now.0.saturating_sub(self.reference.0);
         if is_empty || ahead_ms <= CLOCK_STEP_MS_MAX {
-            // Accept an earlier time too. If the reference stayed ahead after a clock was
-            // corrected, the next forward jump would go undetected.
+            // Update the reference time even if the clock went back. Otherwise the reference would
+            // stay in the future after a fast clock is corrected, and hide the next forward jump.
             self.reference = if is_empty { NONE } else { now };
             return Ok(());
         }

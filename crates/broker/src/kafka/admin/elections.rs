@@ -90,9 +90,9 @@ async fn elect(
     Err(Failure::new(code, message))
 }
 
-/// Converts the error of a leadership transfer for an `ElectLeaders` response. The client did not
-/// address the partition's current leader, so errors such as `NOT_LEADER_OR_FOLLOWER` would mislead
-/// it. They become `PREFERRED_LEADER_NOT_AVAILABLE`.
+/// Converts the error of a leadership transfer for an `ElectLeaders` response. Errors such as
+/// `NOT_LEADER_OR_FOLLOWER` become `PREFERRED_LEADER_NOT_AVAILABLE`. They would mislead the client,
+/// which sent its request to the controller and not to the partition's leader.
 fn transfer_failure(failure: Failure) -> Failure {
     match failure.code {
         code::NOT_LEADER_OR_FOLLOWER | code::LEADER_NOT_AVAILABLE | code::INVALID_REQUEST => {

@@ -1,4 +1,5 @@
-//! `DescribeQuorum`: the metadata Raft group, under the name of KRaft's metadata partition.
+//! Handles `DescribeQuorum`. It describes Tidelog's metadata Raft group as if it were KRaft's
+//! metadata partition.
 
 use tidelog_core::admin::QuorumInfo;
 use tidelog_kafka::code;
@@ -66,9 +67,9 @@ fn partition(quorum: &QuorumInfo) -> PartitionDataResult {
     }
 }
 
-/// Describes one replica of the metadata Raft group. Unlike in KRaft, followers don't fetch: the
-/// leader pushes entries, and sends nothing while idle. There are thus no fetch times to report,
-/// and a live replica that has the whole log is reported as caught up at the current time.
+/// Describes one replica of the metadata Raft group. There are no fetch times to report: unlike in
+/// KRaft, the leader pushes entries to its followers, and sends nothing while idle. If a replica is
+/// alive and has the whole log, the current time is reported as the time when it last caught up.
 fn replica_state(quorum: &QuorumInfo, replica: &ReplicaRaft) -> ReplicaState {
     let is_caught_up = replica.alive && replica.lag_entries == Some(0);
     let time = if is_caught_up { quorum.at.0 } else { UNKNOWN };
@@ -91,7 +92,8 @@ fn voter_nodes(quorum: &QuorumInfo) -> Vec<Node> {
     nodes.collect()
 }
 
-/// Converts the index of a last entry to Kafka's exclusive end offset.
+/// Converts the index of a replica's last Raft entry to a log end offset, which in Kafka is the
+/// position after the last entry.
 fn end_offset(last: Option<u64>) -> i64 {
     last.map_or(UNKNOWN, |index| index as i64 + 1)
 }

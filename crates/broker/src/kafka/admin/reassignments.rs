@@ -1,8 +1,8 @@
 //! `AlterPartitionReassignments` and `ListPartitionReassignments` (KIP-455).
 //!
-//! Tidelog stores each partition's assigned replicas (its target) and its current Raft voters. A
-//! reassignment is in progress while they differ. Cancelling it sets the target to the current
-//! voters.
+//! For each partition, Tidelog stores the assigned replicas and the current Raft voters. A
+//! reassignment is in progress while the two lists differ. Cancelling the reassignment assigns the
+//! partition to its current voters.
 
 use std::collections::BTreeMap;
 

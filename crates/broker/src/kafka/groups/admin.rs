@@ -144,8 +144,8 @@ fn consumer_group(group: GroupDescription, with_operations: bool) -> consumer::D
         group_id: group.summary.id.to_string(),
         group_state: state_name(group.summary.state).to_owned(),
         group_epoch: group.epoch,
-        // The assignment never lags behind the group epoch, because the coordinator computes it in
-        // the same step that changes the group.
+        // The assignment epoch always equals the group epoch, because the coordinator recomputes
+        // the assignment as part of every change to the group.
         assignment_epoch: group.epoch,
         assignor_name: group.protocol,
         members: group.members.into_iter().map(consumer_member).collect(),
@@ -190,7 +190,8 @@ pub(in crate::kafka) async fn delete_groups(
     DeleteGroupsResponse { results, ..Default::default() }
 }
 
-/// One bit per operation, numbered like Kafka's `AclOperation`. `i32::MIN` means "not requested".
+/// Encodes the caller's allowed operations as a bit field, numbered like Kafka's `AclOperation`.
+/// Returns `i32::MIN` if the client did not ask for them.
 fn operation_bits(operations: &[Operation], is_requested: bool) -> i32 {
     let bit = |operation: &Operation| match operation {
         Operation::Read => 1 << 3,

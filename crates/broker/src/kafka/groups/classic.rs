@@ -49,9 +49,9 @@ pub(in crate::kafka) async fn join_group(
 fn joined(mut generation: Generation, version: i16) -> JoinGroupResponse {
     let skip_assignment = generation.replaced_leader.is_some();
     if let Some(replaced) = generation.replaced_leader.filter(|_| version < 9) {
-        // A static member has restarted and replaced the group leader. Before version 9, it cannot
-        // be told to skip computing an assignment (KIP-814), so report its old member id as the
-        // leader. It then acts as a follower.
+        // The group's leader is a static member that has restarted with a new member id. It must
+        // not compute a new assignment, but `JoinGroup` can say so only from version 9 on
+        // (KIP-814). Report its old member id as the leader, so that it acts as a follower.
         generation.leader = replaced;
         generation.members.clear();
     }
@@ -124,7 +124,8 @@ pub(in crate::kafka) async fn leave_group(
             return LeaveGroupResponse { error_code: error_code(&error), ..Default::default() };
         }
     };
-    // Before version 3, only one member leaves per request, and its result is the top-level code.
+    // Before version 3, a request names only one member, and the response reports that member's
+    // result in its top-level error code.
     let error_code = results.first().filter(|_| cx.version <= 2).map_or(code::NONE, result_code);
     let members = leaving.into_iter().zip(&results).map(|(member, result)| MemberResponse {
         member_id: member.member_id,

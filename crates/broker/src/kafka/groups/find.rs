@@ -21,8 +21,8 @@ pub(in crate::kafka) async fn find_coordinator(
     let keys = if cx.version >= 4 { distinct(request.coordinator_keys) } else { vec![request.key] };
     let mut coordinators = match request.key_type {
         GROUP => find_groups(cx, keys).await,
-        // Transactions are not supported. librdkafka, which sends a version below 4, gives up only
-        // on this authorization error and retries forever on any other code.
+        // Tidelog doesn't support transactions. Tell librdkafka so with an authorization error,
+        // because it retries forever on any other code. It uses request versions below 4.
         TRANSACTION if cx.version < 4 => {
             reject(keys, code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
         }

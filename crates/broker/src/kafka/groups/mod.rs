@@ -34,9 +34,9 @@ fn result_code(result: &Result<(), Error>) -> i16 {
     result.as_ref().map_or_else(error_code, |()| code::NONE)
 }
 
-/// Converts an error code to one that Kafka clients expect from a group API. Clients pass any other
-/// code on to the application, even a retriable one. Most transient errors therefore become
-/// `NOT_COORDINATOR`, the only one that all clients handle in all of these APIs.
+/// Converts an error code to one that Kafka clients expect from a group API. Clients pass an
+/// unexpected code on to the application, even if it is retriable. Most transient errors therefore
+/// become `NOT_COORDINATOR`, the only code that every client retries in every group API.
 fn wire_code(error: ErrorCode) -> i16 {
     match error {
         ErrorCode::CoordinatorLoadInProgress | ErrorCode::ResourceExhausted => {

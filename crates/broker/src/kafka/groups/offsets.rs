@@ -79,7 +79,8 @@ pub(in crate::kafka) async fn offset_delete(
     OffsetDeleteResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// Pairs each requested partition with the code of its result, or with `default` if it has none.
+/// Pairs each requested partition with the error code of its result. A partition without a result
+/// gets the code `default`.
 fn with_codes<T>(
     requested: ByTopic<T>,
     results: Vec<Result<(), ErrorCode>>,

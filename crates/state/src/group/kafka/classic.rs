@@ -139,8 +139,9 @@ impl ClassicGroup {
         members.find(|(_, it)| it.settings.instance.as_ref() == Some(instance)).map(|(id, _)| id)
     }
 
-    /// Whether an empty group is collecting its first members. It cannot know how many will come,
-    /// so only [`KafkaCommand::CompleteJoin`](super::KafkaCommand::CompleteJoin) ends the wait.
+    /// Whether this is the first rebalance after the group was empty. The coordinator cannot know
+    /// how many members will join, so it waits until
+    /// [`KafkaCommand::CompleteJoin`](super::KafkaCommand::CompleteJoin) ends the join phase.
     #[must_use]
     pub fn is_first_rebalance(&self) -> bool {
         self.phase == Phase::Preparing && self.protocol.is_none()

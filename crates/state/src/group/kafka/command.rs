@@ -27,8 +27,8 @@ pub enum KafkaCommand {
     /// Ends the join phase of a classic rebalance. Members that have not rejoined are removed,
     /// unless they are static.
     CompleteJoin {
-        /// The generation that this rebalance replaces. If the group is in any other generation,
-        /// the command has no effect.
+        /// The group's generation before this rebalance. If the group is now in any other
+        /// generation, the command has no effect.
         generation: u32,
     },
     /// Stores the assignment that the leader of a classic group computed.
@@ -49,7 +49,7 @@ pub enum KafkaCommand {
     ConsumerJoin {
         /// The member and its settings.
         join: Join,
-        /// The topics that the member's subscription currently resolves to.
+        /// The existing topics that the member subscribes to, by name or by pattern.
         topics: Topics,
         /// The assignor that the member asks for.
         assignor: Option<Assignor>,
@@ -61,14 +61,16 @@ pub enum KafkaCommand {
         /// The member.
         member: MemberId,
     },
-    /// Commits offsets, forward or back. A negative offset deletes the committed one.
+    /// Commits offsets, which may be lower than the committed ones. A negative offset deletes the
+    /// partition's committed offset.
     Commit {
         /// The committing member.
         member: Option<MemberId>,
         /// The instance id of a static member.
         instance: Option<InstanceId>,
-        /// The classic generation or the member epoch, as the client sent it. `None` is allowed
-        /// only while the group has no members, and creates the group if necessary.
+        /// The generation (classic protocol) or member epoch (KIP-848) that the client sent. `None`
+        /// is allowed only while the group has no members. A commit with `None` creates the group
+        /// if it doesn't exist.
         generation: Option<u32>,
         /// The offsets to commit. If a partition is listed more than once, its last entry wins.
         offsets: Vec<OffsetChange>,

@@ -41,8 +41,9 @@ impl Group {
         if let Some(classic) = self.classic() {
             classic.identify(id.as_str(), instance)?;
             classic.check_generation(generation)?;
-            // Reject commits only while the group waits for its new assignment. In the earlier
-            // `Preparing` phase, members still commit offsets for the partitions they give up.
+            // Reject commits only while the group waits for its leader's assignment. Accept them
+            // earlier in the rebalance (`Preparing`), when members commit the offsets of the
+            // partitions that they are giving up.
             if classic.phase == Phase::Completing {
                 let message = "the member has not received its assignment yet";
                 return Err(Rejection::new(ErrorCode::RebalanceInProgress, message));
@@ -79,17 +80,18 @@ impl Group {
     }
 }
 
-/// Whether a member that sent `epoch` may commit this offset. The coordinator raises a member's
-/// epoch before the member learns of it, so an older epoch is accepted if the member has owned the
-/// partition since that epoch (KIP-1251).
+/// Whether a member that sent the member epoch `epoch` may commit this offset. A member can be
+/// behind, because the coordinator raises its epoch before telling it. An older epoch is therefore
+/// accepted if the member has owned the partition ever since that epoch (KIP-1251).
 fn may_commit(member: &Member, epoch: u32, change: &OffsetChange) -> bool {
     let oldest = member.holdings.get(&change.key()).map_or(member.epoch, |held| held.granted);
     (oldest..=member.epoch).contains(&epoch)
 }
 
 impl OffsetChange {
-    /// Whether this commit deletes the committed offset, which a negative offset does. Kafka would
-    /// store the negative offset, and its clients would read it as "no committed offset".
+    /// Whether the offset is negative, which deletes the committed offset. Clients see the same
+    /// result as with Kafka, which stores the negative offset: they read it as "no committed
+    /// offset".
     const fn is_deletion(&self) -> bool {
         self.offset.to_wire() < 0
     }

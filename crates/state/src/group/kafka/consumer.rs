@@ -109,8 +109,8 @@ impl Group {
             let message = "another member with this instance id is still running";
             return Err(Rejection::new(ErrorCode::UnreleasedInstanceId, message));
         }
-        // Store the consumer before applying the join. The join runs the assignor that most members
-        // ask for, and this consumer's preference must count.
+        // Record which assignor this consumer asks for before applying the join. The join runs the
+        // assignor that most members ask for, and that count must include this consumer.
         let mut consumers = match std::mem::take(&mut self.protocol) {
             Protocol::Consumer(consumers) => consumers,
             Protocol::Native | Protocol::Classic(_) => BTreeMap::new(),

@@ -12,9 +12,9 @@
 //!
 //! Unlike in Kafka, a group can change its protocol only while it is empty.
 //!
-//! Every [`KafkaCommand`] needs the feature level `kafka`. A group that no Kafka member has joined
-//! has none of this state, so the native commands have the same effect on it as in earlier
-//! releases.
+//! Every [`KafkaCommand`] needs the cluster's feature level to be `kafka` or higher. A group gets
+//! the state in this module only when a Kafka client joins it. For all other groups, native
+//! commands have the same effect as in releases without Kafka support.
 
 mod classic;
 mod command;
@@ -40,7 +40,7 @@ use super::{Group, Outcome, Rejection};
 /// The rebalance protocol of the group's current members or, if it is empty, of its last ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Protocol {
-    /// The coordinator assigns partitions, and no Kafka consumer has joined.
+    /// The coordinator assigns partitions, and all members use Tidelog's own API.
     #[default]
     Native,
     /// The coordinator assigns partitions. The map has those members that are Kafka consumers.
@@ -66,8 +66,8 @@ impl Group {
         self.members.len() + self.classic().map_or(0, |classic| classic.members.len())
     }
 
-    /// Whether the coordinator, rather than a member, assigns the group's partitions. An empty
-    /// group counts if its last members were KIP-848 consumers.
+    /// Whether the coordinator, rather than a member, assigns the group's partitions. For an empty
+    /// group, this is true if its last members were KIP-848 consumers.
     #[must_use]
     pub fn is_server_assigned(&self) -> bool {
         !self.members.is_empty() || matches!(self.protocol, Protocol::Consumer(_))

@@ -10,8 +10,9 @@ use tidelog_types::{MemberId, PartitionId, TopicId};
 
 use crate::group::Partition;
 
-/// Computes the target owner of every partition that has a subscriber. Members get their ranges in
-/// the given order, and the first ones get the remainder.
+/// Computes which member should own each partition of the subscribed topics. Members get their
+/// ranges in the given order. If a topic doesn't divide evenly, the first members get one extra
+/// partition each.
 pub(super) fn assign(
     members: &[(&MemberId, &BTreeSet<TopicId>)],
     partitions: &BTreeMap<TopicId, u32>,

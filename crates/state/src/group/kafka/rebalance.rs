@@ -26,7 +26,8 @@ use crate::group::{CLIENT_ID_BYTES_MAX, Group, MEMBERS_MAX, Rejection, TIMEOUT_M
 pub const CLASSIC_PROTOCOLS_MAX: usize = 32;
 /// The maximum size of a classic member's protocols and their metadata.
 pub const CLASSIC_MEMBER_BYTES_MAX: usize = 1 << 20;
-/// The maximum size of the metadata of all classic members of a group, and of their assignments.
+/// The maximum total size of the protocol metadata of a classic group's members. The same limit
+/// applies separately to the total size of their assignments.
 pub const CLASSIC_GROUP_BYTES_MAX: usize = 7 << 20;
 
 impl Group {
@@ -93,8 +94,8 @@ impl ClassicGroup {
         settings: &ClassicSettings,
     ) -> Result<bool, Rejection> {
         let instance = settings.instance.as_ref();
-        // Find the member that this join replaces: the same member if it is rejoining, or else the
-        // static member that has the same instance id.
+        // Find the existing member that this join overwrites. A rejoining member overwrites itself.
+        // A new static member overwrites the member that has the same instance id.
         let previous = if is_new && !self.members.contains_key(id) {
             instance.and_then(|instance| self.static_member(instance)).cloned()
         } else {
@@ -119,8 +120,8 @@ impl ClassicGroup {
         Ok(true)
     }
 
-    /// Whether a join is only a retry by a member that missed the previous response, and so needs
-    /// no rebalance. A join by the leader of a stable group never counts as a retry: the leader
+    /// Whether this join is a retry by a member that missed the previous response. A retry needs no
+    /// rebalance. A join by the leader of a stable group is never a retry, because the leader
     /// rejoins to start a rebalance, for example when a topic has gained partitions.
     fn is_repeated_join(
         &self,
@@ -202,8 +203,8 @@ impl ClassicGroup {
             return false;
         }
         let removed = self.retain(|_, it| it.has_joined || it.settings.instance.is_some());
-        // Keep waiting if the only members left are static ones that have not rejoined, because
-        // none of them could compute the assignment.
+        // Keep waiting if only static members remain and none of them has rejoined. The new
+        // generation would have no leader to compute the assignment.
         let completes = self.members.is_empty() || self.members.values().any(|it| it.has_joined);
         if completes {
             self.begin_generation();

@@ -8,7 +8,7 @@ use tidelog_types::BrokerId;
 
 use super::{Machine, PlanInputs, evacuate};
 
-/// The prediction for the replicas of one broker.
+/// A prediction of where one broker's replicas would go if they were moved to other brokers.
 ///
 /// Invariant: `replicas` is the sum of `onto`, `without_place` and `without_quorum`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -49,8 +49,8 @@ pub struct Load {
     pub leaders: u64,
 }
 
-/// Plans moving all replicas off the brokers in `from`. Each replica goes to the rack with the
-/// fewest replicas of its partition, and there to the least loaded broker.
+/// Plans moving all replicas off the brokers in `from`. Each replica goes to the least loaded
+/// broker in the rack that has the fewest replicas of its partition.
 ///
 /// Skips replicas that no broker can take, and partitions that have never had a leader.
 #[must_use]
@@ -77,9 +77,10 @@ pub fn evacuate(machine: &Machine, from: &BTreeSet<BrokerId>, inputs: PlanInputs
 
 /// Plans adding replicas until each partition of `topic` has `replicas` of them.
 ///
-/// Skips a partition that cannot reach the full count: going from one replica to only two would
-/// lower its availability, because a quorum then needs both. Also skips a partition that has a
-/// replica on a broker that cannot receive replicas (one outside `inputs.takers`).
+/// Skips a partition if too few brokers are available to reach that count. Adding only some
+/// replicas can lower availability: with two replicas instead of one, a quorum needs both. Also
+/// skips a partition that has a replica on a dead or draining broker, or on any other broker
+/// outside `inputs.takers`.
 #[must_use]
 pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, inputs: PlanInputs<'_>) -> Plan {
     let mut planner = Planner::new(machine, inputs);
@@ -192,7 +193,8 @@ impl<'a> Planner<'a> {
         self.moved -= usize::from(moved);
     }
 
-    /// Counts the partition's replicas in the rack of `broker`, ignoring the replica on `without`.
+    /// Counts the replicas of the partition at index `at` that are in the same rack as `broker`.
+    /// The replica on the broker `without` is not counted.
     fn in_rack_of(&self, at: usize, broker: BrokerId, without: Option<BrokerId>) -> usize {
         let others = self.placements[at].replicas.iter().filter(|id| Some(**id) != without);
         others.filter(|id| self.racks.get(id) == self.racks.get(&broker)).count()

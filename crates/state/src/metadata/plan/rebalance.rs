@@ -6,13 +6,17 @@ use tidelog_types::BrokerId;
 
 use super::{Load, Machine, Plan, PlanInputs, Planner};
 
-/// The byte imbalance between two brokers that justifies swapping replicas, as a percentage of the
-/// average bytes per broker. A swap must also reduce the imbalance by this much. A smaller value
-/// moves more data for little gain, and moves it back as partitions grow.
+/// How much two brokers' disk usage must differ before the planner swaps replicas between them, as
+/// a percentage of the average usage per broker. The swap must also reduce the difference by this
+/// much. A smaller value would move more data for little gain, and move it back as partitions grow.
 const BYTES_APART_PERCENT: u64 = 10;
 
-/// Plans balancing the cluster. It spreads each partition across racks, and then evens out the
-/// brokers' replica counts (as far as racks allow), bytes and preferred leaders, in that order.
+/// Plans the moves that balance the cluster. The plan has these goals, in this order:
+///
+/// 1. Spread each partition across racks.
+/// 2. Even out the number of replicas per broker, as far as the racks allow.
+/// 3. Even out the brokers' disk usage.
+/// 4. Even out the number of partitions for which each broker is the preferred leader.
 #[must_use]
 pub fn rebalance(machine: &Machine, inputs: PlanInputs<'_>) -> Plan {
     let mut planner = Planner::new(machine, inputs);
@@ -117,8 +121,9 @@ impl Planner<'_> {
         let mut back: Vec<_> = self.movable(low, high).collect();
         back.sort_by_key(|at| (self.placements[*at].bytes, *at));
         let best = self.movable(high, low).filter_map(|large| {
-            // The swap evens out the two brokers exactly if the partition that moves back is
-            // smaller than the large one by half of the gap between them.
+            // A swap shifts the size difference of the two partitions from `high` to `low`. The
+            // brokers end up equal if that difference is half of `gap`, so look for a partition on
+            // `low` that is that much smaller than `large`.
             let bytes = self.placements[large].bytes;
             let ideal = bytes.saturating_sub(gap / 2);
             let n = back.partition_point(|at| self.placements[*at].bytes < ideal);
@@ -133,9 +138,10 @@ impl Planner<'_> {
         best.min().map(|(_, large, small)| (large, small))
     }
 
-    /// Evens out how many partitions each broker is the preferred leader of. It only reorders
-    /// replica lists, which copies no data. It stops when no broker can pass a leadership, directly
-    /// or through other brokers, to a broker that has at least two fewer leaderships.
+    /// Evens out the number of partitions for which each broker is the preferred leader. This only
+    /// reorders replica lists, so no data is copied. A broker passes a leadership to a broker that
+    /// has at least two fewer, either directly or along a chain of brokers. This repeats until no
+    /// such transfer is possible.
     fn even_leaders(&mut self) {
         loop {
             let by_leaders = self.by_load(|load| load.leaders);
@@ -152,8 +158,9 @@ impl Planner<'_> {
         }
     }
 
-    /// Finds the shortest chain of leadership changes from `from` to a broker with at least two
-    /// fewer preferred leaderships, by breadth-first search.
+    /// Finds the shortest chain of brokers along which `from` can shed a preferred leadership, by
+    /// breadth-first search. Each broker passes one partition's leadership to the next. The last
+    /// broker must have at least two fewer preferred leaderships than `from`, which has `leads`.
     fn path(&self, from: BrokerId, leads: u64) -> Option<Vec<(usize, BrokerId)>> {
         let mut led: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
         for (at, placement) in self.placements.iter().enumerate() {

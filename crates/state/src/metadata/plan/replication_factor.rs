@@ -10,16 +10,16 @@ use crate::metadata::{Machine, Partition, REPLICATION_FACTOR_MAX, Rejection, Top
 
 /// Plans the moves that give every partition of `topic` exactly `factor` replicas.
 ///
-/// Replicas are only added or only removed, so no more data is copied than necessary. A new replica
-/// goes to the rack with the fewest replicas of the partition, and there to the least loaded
-/// broker. Replicas are removed in this order:
+/// A partition either gains or loses replicas, never both, so no more data is copied than
+/// necessary. A new replica goes to the least loaded broker in the rack that has the fewest
+/// replicas of the partition. The replica to remove is chosen by these criteria, in order:
 ///
-/// 1. on a broker that is not in `live`,
-/// 2. still catching up,
-/// 3. on a broker that takes no new replicas, because it is draining or low on disk space,
-/// 4. in the rack with the most replicas of the partition,
-/// 5. not the preferred leader,
-/// 6. on the most loaded broker.
+/// 1. Its broker is not in `live`.
+/// 2. It is still catching up.
+/// 3. Its broker takes no new replicas, because it is draining or low on disk space.
+/// 4. Its rack has the most replicas of the partition.
+/// 5. It is not the preferred leader.
+/// 6. Its broker is the most loaded.
 ///
 /// The plan covers the whole topic, whatever `inputs.moves_max` is.
 ///

@@ -22,8 +22,9 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// The broker configs that `kafka-reassign-partitions --throttle` sets. They are accepted and
-/// discarded, so that the tool works: `replicas.move_rate_max` throttles reassignments instead.
+/// The broker configs that `kafka-reassign-partitions --throttle` sets. The broker accepts and
+/// ignores them, so that the tool doesn't fail. Tidelog throttles reassignments with its own
+/// setting, `replicas.move_rate_max`.
 const THROTTLE_RATES: [&str; 3] = [
     "follower.replication.throttled.rate",
     "leader.replication.throttled.rate",
@@ -138,11 +139,12 @@ fn changes(
         };
         match (name, current.iter().find(|config| Some(config.spec.name()) == name)) {
             (Some(name), Some(config)) => changes.push((name.to_owned(), new_value(config, edit)?)),
-            // As in Kafka, deleting a config that doesn't exist succeeds. MirrorMaker deletes every
-            // config that the source topic doesn't set, whatever the source's version.
+            // As in Kafka, deleting an unknown config succeeds. MirrorMaker relies on this: it
+            // deletes every config that the source topic doesn't set, including configs that exist
+            // only in the source cluster's version of Kafka.
             _ if edit.operation == DELETE => {}
-            // The config name is unknown. Pass it on alone, so that the metadata state machine
-            // rejects it with an error that lists the valid names.
+            // The config name is unknown. Return only this change, so that the metadata state
+            // machine rejects the request with an error that lists the valid names.
             (Some(name), None) => return Ok(vec![(name.to_owned(), Some(String::new()))]),
             (None, _) if THROTTLE_RATES.contains(&edit.name) => {}
             (None, _) => return Err(read_only(edit.name)),

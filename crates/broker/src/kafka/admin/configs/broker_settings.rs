@@ -37,8 +37,8 @@ pub(super) fn settings(broker: &BrokerInfo) -> Vec<Setting> {
         set("group.initial.rebalance.delay.ms", Int, &rebalance_delay),
         fixed("log.cleaner.enable", Boolean, &true),
         set("log.dirs", List, &broker.data_dir.display()),
-        // The next two always report the built-in default of 7 days. As in Kafka,
-        // `log.retention.ms` and `log.roll.ms` take precedence over them.
+        // `log.retention.hours` and `log.roll.hours` always report the built-in default of 7 days.
+        // As in Kafka, `log.retention.ms` and `log.roll.ms` take precedence over them.
         fixed("log.retention.hours", Int, &168),
         fixed("log.roll.hours", Int, &168),
         set("max.connections", Int, &broker.connections_max),
