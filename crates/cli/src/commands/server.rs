@@ -57,7 +57,8 @@ pub(crate) enum LogFormatArg {
 /// How long the process waits for blocking tasks after the broker has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// macOS reports no hard limit on open files, but may reject a soft limit above `OPEN_MAX`.
+/// The soft limit on open files to request if the system rejects the hard limit. macOS reports an
+/// unlimited hard limit, but may reject a soft limit above this value, its `OPEN_MAX`.
 const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// Runs a broker, or only validates or prints its configuration.

@@ -34,8 +34,9 @@ impl From<Error> for Failure {
     }
 }
 
-/// Returns the units to suggest for a topic config that a broker rejected. Brokers only accept
-/// plain numbers and don't know the units: the CLI converts them before it sends a value.
+/// Returns the list of valid units if `refusal`, a broker's error message, rejects a duration or
+/// size config. The broker cannot list the units itself: it accepts only plain numbers, and the CLI
+/// converts values such as `7d` before sending them.
 fn units(refusal: &str) -> Option<&'static str> {
     match refusal.split_once("=\"")?.0.rsplit_once('.')?.1 {
         "ms" => Some(DURATION_UNITS),
@@ -47,8 +48,8 @@ fn units(refusal: &str) -> Option<&'static str> {
 /// Suggests what the user can do about an error.
 fn next_step(error: &Error) -> Option<String> {
     let step = match error {
-        // The client was connected to the cluster earlier, so a broker may have received the
-        // request before the failure. Warn that it may still take effect.
+        // Warn that the request may still take effect. The client was connected to the cluster
+        // earlier, so a broker may have received the request before the connection failed.
         Error::Unreachable { .. } | Error::Unavailable { .. } => {
             "check `tidelog cluster health`; the request may still take effect"
         }

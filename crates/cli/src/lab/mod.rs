@@ -1,5 +1,5 @@
-//! Tools that drive a cluster instead of administering it: a local cluster, a failover demo,
-//! benchmarks, and the audit that compares the records read back with those acknowledged.
+//! Tools for trying out and testing Tidelog: a local cluster, a failover demo, benchmarks, and an
+//! audit that compares the records read back with those acknowledged.
 
 pub mod audit;
 pub(crate) mod bench;

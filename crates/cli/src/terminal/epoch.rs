@@ -4,8 +4,9 @@
 //!
 //! - A number with a unit (`s`, `ms`, `us` or `ns`), such as `1798311220s`, is read in that unit.
 //! - A 10-digit number is seconds (2001 to 2286). As milliseconds, it would be in early 1970.
-//! - A number that falls between 2001 and 2100 when read as microseconds or nanoseconds is rejected
-//!   as ambiguous. It could also be a far-future time in milliseconds, as `consume` prints it.
+//! - A number is rejected as ambiguous if, read as microseconds or nanoseconds, it gives a year
+//!   from 2001 to 2100. The same number could be a far-future time that `consume` printed in
+//!   milliseconds.
 //! - Any other number is milliseconds.
 
 use std::ops::Range;

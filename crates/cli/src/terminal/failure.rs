@@ -31,8 +31,9 @@ impl From<Exit> for ExitCode {
 
 /// A command's error and a suggested next step, printed on stderr as one line per failed item.
 ///
-/// The message includes the error's causes. A broken pipe is a quiet failure: it prints nothing and
-/// exits with 0, because the reader of our output (such as `head`) has exited.
+/// The message includes the error's causes. A broken pipe is a special case: the command prints
+/// nothing and exits with 0. It only means that the process reading our output, such as `head`, has
+/// exited.
 #[derive(Debug)]
 pub struct Failure {
     exit: Exit,

@@ -83,12 +83,13 @@ impl Interrupt {
 fn wait_for_stdout_close() {
     let stdout = io::stdout();
     loop {
-        // Request no events: poll() always reports errors and hangups, which is how a closed pipe
-        // shows up.
+        // Pass an empty event mask. A closed pipe causes an error or hangup event, and poll()
+        // reports those even if they are not requested.
         let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
         match poll(&mut polled, None) {
             Ok(_) | Err(rustix::io::Errno::INTR) if polled[0].revents().is_empty() => {}
-            // macOS cannot poll devices such as terminals. That does not mean the reader is gone.
+            // macOS cannot poll devices such as terminals, and returns NVAL for them. Stdout is
+            // still open in that case, so block forever.
             Ok(_) if polled[0].revents().contains(PollFlags::NVAL) => loop {
                 thread::park();
             },

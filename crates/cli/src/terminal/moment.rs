@@ -56,9 +56,11 @@ pub(crate) fn now() -> Timestamp {
 
 /// A time on the command line, after the `@`.
 ///
-/// Accepts RFC 3339 (`2026-11-02T10:00:00Z`), the same without a zone or time of day (interpreted
-/// as UTC, or local time with `--local`), Unix time (see [`epoch`]), `now`, or a relative time
-/// (`-1h`, `+5m`).
+/// The accepted forms are:
+/// - RFC 3339, such as `2026-11-02T10:00:00Z`;
+/// - a date, or a date and time, without a zone. It means UTC, or local time with `--local`;
+/// - Unix time (see [`epoch`]);
+/// - `now`, or a time relative to now, such as `-1h` or `+5m`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Moment {
     /// An absolute time.
@@ -109,9 +111,9 @@ impl FromStr for Moment {
         if text == "now" {
             return Ok(Self::Shifted(SignedDuration::ZERO));
         }
-        // Accept a negative number as Unix milliseconds only if it is a time before the year 0. The
-        // CLI prints such times as numbers, so it must be able to read them back. Any other
-        // negative number, such as `-5`, is rejected below as a duration without a unit.
+        // The CLI prints a time before the year 0 as a negative number of Unix milliseconds. Accept
+        // such a number here, so that the CLI can parse its own output. Any other negative number,
+        // such as `-5`, is rejected below as a duration without a unit.
         if let Ok(ms @ ..0) = text.parse()
             && Zone::Utc.show(Timestamp(ms)) == text
         {

@@ -8,7 +8,7 @@ use tidelog_broker::logging::escape_controls;
 
 use super::{Color, Failure};
 
-/// The `TIDELOG_*` variables of this process that have no effect.
+/// Returns the `TIDELOG_*` environment variables that are set but that Tidelog does not use.
 pub(crate) fn ignored_variables() -> Vec<UnknownVariable> {
     unknown_variables(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()))
 }
@@ -28,6 +28,6 @@ fn print_labeled(label: &str, hue: AnsiColor, color: Color, line: &str) {
         true => hue.on_default().bold(),
         false => Style::new(),
     };
-    // If stderr is closed too, only the exit code can report the error.
+    // Ignore a failed write. If stderr is closed, the exit code is the only way to report an error.
     let _ = writeln!(io::stderr(), "{style}{label}{style:#}: {line}");
 }

@@ -19,8 +19,8 @@ pub(super) async fn fetch_pairs(
     client: &Client,
     declared: Vec<Declared>,
 ) -> Result<Vec<Pair>, Failure> {
-    // Older brokers cannot report the cluster's default topic configs. The defaults only make the
-    // output more precise, so continue without them.
+    // Older brokers cannot report the cluster's default topic configs, so ignore an error here. The
+    // defaults are only needed to show the value that a config will have after it is reset.
     let defaults = client.admin().topic_defaults().await.unwrap_or_default();
     let mut existing = BTreeMap::new();
     for declared in declared.chunks(CALL_TOPICS_MAX) {

@@ -31,13 +31,14 @@ pub(super) struct Pair {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Difference {
     topic: String,
-    /// `topic` if the topic is missing, `partitions`, `replication_factor`, or a config name.
+    /// The name of the setting: `partitions`, `replication_factor`, or a config name. It is the
+    /// word `topic` if the whole topic is missing from the cluster.
     setting: String,
     /// The cluster's value, or `None` if it is not set.
     cluster: Option<String>,
     /// The file's value, or `None` if the config is to be reset.
     file: Option<String>,
-    /// The value that takes effect when the file omits the config.
+    /// The default value that the config is reset to, if the file omits the config.
     #[serde(skip_serializing_if = "Option::is_none")]
     effective: Option<Inherited>,
     /// Whether the change was applied. `diff` omits this field.
@@ -127,7 +128,8 @@ impl Pair {
         self.config_changes().into_iter().map(one).collect()
     }
 
-    /// The configs whose effective value changes because the file omits them.
+    /// Returns the configs whose value will change because the file omits them: `apply` resets such
+    /// configs to their defaults.
     pub(super) fn resets(&self) -> Vec<Reset<'_>> {
         let own = self.existing.iter().flat_map(|existing| &existing.configs);
         own.filter(|(key, _)| !self.declared.configs.contains_key(*key))

@@ -1,9 +1,9 @@
 //! `tidelog apply` and `tidelog diff`: manage topics declaratively from a file.
 //!
-//! `file` parses the declared topics, `cluster` fetches their current state, and `difference`
-//! compares the two. `apply` validates everything before it changes anything: first the file alone,
-//! then the file against the current state, and finally each change with a validate-only request to
-//! the cluster.
+//! The `file` module parses the declared topics, `cluster` fetches their current state, and
+//! `difference` compares the two. `apply` validates everything before it changes anything. First it
+//! checks the file alone. Then it checks the file against the current state. Finally it sends each
+//! change to the cluster as a validate-only request.
 
 mod args;
 mod cluster;
@@ -80,7 +80,8 @@ fn print(
     Ok(globals.output().items(kind, differences, page)?)
 }
 
-/// Prints a warning for each config that is reset, and one for configs that have no effect.
+/// Warns about each config that will be reset to its default, and about each declared config that
+/// has no effect in Tidelog.
 fn print_warnings(color: Color, pairs: &[Pair]) {
     for pair in pairs {
         for reset in pair.resets() {
@@ -91,9 +92,9 @@ fn print_warnings(color: Color, pairs: &[Pair]) {
     warn_if_ignored(color, pairs.iter().flat_map(|pair| pair.declared.configs.keys()));
 }
 
-/// Describes the changes that need confirmation. Resetting a config needs confirmation only on a
-/// terminal, because existing scripts reset configs by deleting them from the file, and don't pass
-/// `-y`.
+/// Describes the changes that the user must confirm: added partitions, and configs that are reset
+/// to their defaults. A reset needs confirmation only on a terminal, so that existing scripts keep
+/// working. They reset a config by deleting it from the file, and don't pass `-y`.
 fn consequence(pairs: &[Pair], is_interactive: bool) -> Option<String> {
     let resets = reset_configs(pairs).filter(|_| is_interactive);
     let effects: Vec<String> = resets.into_iter().chain(added_partitions(pairs)).collect();

@@ -1,11 +1,13 @@
-//! Configs that a topic sets and the file omits, which `apply` resets to their defaults.
+//! Describes config resets. If a topic sets a config that the TOML file omits, `apply` resets that
+//! config to its default.
 
 use std::fmt;
 
 use serde::Serialize;
 use tidelog_client::admin::{ConfigEntry, ConfigSource};
 
-/// The value that a topic inherits when it doesn't set a config. In JSON it is just the value.
+/// The default value that a topic inherits when it doesn't set a config. It is serialized to JSON
+/// as a plain value, not as an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub(super) struct Inherited {
@@ -29,12 +31,12 @@ impl fmt::Display for Inherited {
     }
 }
 
-/// A config whose effective value changes because the file omits it.
+/// A config whose value will change to the default, because the TOML file omits the config.
 #[derive(Debug)]
 pub(super) struct Reset<'a> {
     pub(super) key: &'a str,
     pub(super) from: &'a str,
-    /// `None` if the broker is too old to report its defaults.
+    /// The config's default value, or `None` if the broker is too old to report its defaults.
     pub(super) to: Option<&'a Inherited>,
 }
 

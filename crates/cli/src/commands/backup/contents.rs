@@ -9,8 +9,8 @@ use super::positions::Positions;
 use super::reader::{Damage, Item, Reader};
 use crate::terminal::record::Consumed;
 
-/// The bytes that each record, and each header, takes up in the producer's buffer in addition to
-/// its own data.
+/// The extra bytes that the producer's buffer needs for each record and for each record header,
+/// beyond the size of their data.
 const RECORD_OVERHEAD: usize = 64;
 const HEADER_OVERHEAD: usize = 16;
 

@@ -25,9 +25,9 @@ const IMPORT_OVERRIDES: [(&str, &str); 5] = [
     ("message.timestamp.type", "CreateTime"),
 ];
 
-/// Config overrides that make the topic accept records with any timestamp during an import. Older
-/// clusters reject these configs, so an import overrides one only if the backup or the cluster's
-/// defaults include it.
+/// Config overrides that lift the topic's limits on record timestamps during an import. Older
+/// clusters don't have these configs and would reject them. So each override is used only if its
+/// config appears in the backup or in the cluster's defaults.
 const UNBOUNDED_TIMESTAMPS: [(&str, &str); 2] = [
     ("message.timestamp.after.max.ms", "9223372036854775807"),
     ("message.timestamp.before.max.ms", "9223372036854775807"),
@@ -75,8 +75,8 @@ async fn check(import: &Import<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the number of records in each of the existing topic's `count` partitions. Fails if the
-/// topic cannot be the result of an interrupted import of this file.
+/// Returns the number of records in each partition of the existing topic, which has `count`
+/// partitions. Fails if the topic cannot be the result of an interrupted import of this file.
 async fn count_imported(import: &Import<'_>, count: usize) -> Result<Vec<u64>, Failure> {
     let Import { client, contents, topic: name, .. } = *import;
     let wanted = contents.end.partitions.len();
@@ -147,8 +147,9 @@ pub(super) async fn complete(import: &Import<'_>) -> Result<(), Failure> {
     Ok(client.admin().alter_configs(name, changes).await?)
 }
 
-/// Returns the config overrides that a topic has during an import. `is_set` tells whether the topic
-/// has or inherits a config: a timestamp limit is overridden only if it does.
+/// Returns the config overrides that a topic has during an import. The override of a timestamp
+/// limit is included only if `is_set` returns true for it, which means that the topic sets or
+/// inherits that config.
 fn overrides(is_set: impl Fn(&str) -> bool) -> impl Iterator<Item = (&'static str, &'static str)> {
     let bounds = UNBOUNDED_TIMESTAMPS.into_iter().filter(move |(key, _)| is_set(key));
     IMPORT_OVERRIDES.into_iter().chain(bounds)
@@ -162,9 +163,10 @@ fn new_topic(import: &Import<'_>) -> NewTopic {
     accepted(&head.configs).iter().fold(new, |new, (key, value)| new.config(key, value))
 }
 
-/// Returns the backup's topic configs, adjusted so that brokers accept them. Tidelog's first
-/// release allowed `max.compaction.lag.ms` to be below `min.compaction.lag.ms`, which brokers now
-/// reject. The minimum took precedence then, so raising the maximum to match it changes nothing.
+/// Returns the backup's topic configs, with `max.compaction.lag.ms` raised to
+/// `min.compaction.lag.ms` if it is lower. Tidelog's first release allowed a maximum below the
+/// minimum, but brokers now reject that. The topic's behavior stays the same, because the first
+/// release used the minimum in that case.
 fn accepted(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     const MAX: &str = "max.compaction.lag.ms";
     let lag = |key: &str| configs.get(key)?.parse::<u64>().ok();

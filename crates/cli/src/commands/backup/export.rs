@@ -133,8 +133,8 @@ impl Export<'_> {
                 counts[record.partition.0 as usize] += 1;
                 writer.record(&consumed(record)).map_err(&write_error)?;
                 if progress.step() {
-                    // If records are always ready, this loop never yields. Yield here, so that
-                    // Ctrl-C is noticed.
+                    // Yield to the async runtime, so that Ctrl-C is noticed. The loop would
+                    // otherwise never yield while records keep arriving.
                     tokio::task::yield_now().await;
                 }
             }
@@ -146,12 +146,13 @@ impl Export<'_> {
         Ok((end, bytes))
     }
 
-    /// Returns the additional reads that an export of a compacted topic needs. `sparse` lists the
-    /// reads that found gaps in the offsets. If the partition of such a read has grown since, an
-    /// additional read covers its new records.
+    /// Returns the additional reads that the export of a compacted topic needs.
     ///
-    /// During the export, compaction may have removed a record because a newly written record has
-    /// the same key. Without that newer record, the key would be missing from the backup.
+    /// A record written during the export can cause compaction to remove an older record with the
+    /// same key. The backup must then include the new record, or it would lack that key.
+    ///
+    /// `sparse` lists the finished reads that found gaps in the offsets. For each of their
+    /// partitions that has grown since, this returns a read of the new records.
     async fn follow_up(
         &self,
         partitions: &[TopicPartition],

@@ -14,14 +14,16 @@
 //! - The file holds a header, the committed offsets, the records and an end marker, in that order.
 //!   Every line ends with a line feed.
 //! - Records use the format of `consume --json` and are in offset order within each partition.
-//!   Compaction leaves gaps between offsets; a partition with gaps has a `records` count in `end`.
-//! - A `block` line follows at most 1,000 lines or 1 MiB after the previous one, and holds the
-//!   number of records so far. Its checksum lets a reader detect corruption early.
-//! - The last `crc32c` of a `block` or `end` line is the CRC-32C of all preceding bytes of the
-//!   file, as 8 lowercase hex digits. Only `"}` and a line feed follow it, so it covers every line
-//!   and their order.
-//! - `end` holds the totals. A partition's `crc32c` is computed by [`Sums`], and is 0 if it has no
-//!   records. A file is invalid if the end marker is missing or is followed by more data.
+//!   Compaction leaves gaps between offsets. For a partition with gaps, the end marker also holds
+//!   the number of `records`.
+//! - A `block` line is written at least every 1,000 lines or 1 MiB. It holds the number of records
+//!   so far, and a checksum that lets a reader detect corruption early.
+//! - Each `block` or `end` line finishes with a `crc32c` field. This is the CRC-32C of all
+//!   preceding bytes of the file, as 8 lowercase hex digits, so it covers every earlier line and
+//!   their order. Only `"}` and a line feed follow the digits.
+//! - The `end` line is the end marker, and holds the totals. A partition's `crc32c` is computed by
+//!   [`Sums`], and is 0 if the partition has no records. A file is invalid if the end marker is
+//!   missing or is followed by more data.
 //! - Checksums ignore changes that editors and git make: a BOM, UTF-16, CRLF, blank lines, and a
 //!   missing final line feed.
 //!
@@ -121,8 +123,9 @@ pub(crate) struct PartitionEnd {
 }
 
 impl PartitionEnd {
-    /// Summarizes a partition that was exported up to offset `end`. `sum` describes the exported
-    /// records, if there were any. Returns `None` if one of them is at or beyond `end`.
+    /// Summarizes a partition that was exported up to offset `end`. `sum` holds the offset range,
+    /// count and checksum of the exported records, if there were any. Returns `None` if an exported
+    /// record has an offset of `end` or higher.
     pub(super) fn new(partition: u32, sum: Option<&Sum>, end: u64) -> Option<Self> {
         let Some(sum) = sum else {
             return Some(Self { partition, start: end, end, sparse_records: None, crc: Crc(0) });

@@ -1,4 +1,5 @@
-//! Exports committed offsets, and translates and restores them on import.
+//! Exports the committed offsets of consumer groups. On import, translates them to offsets of the
+//! new topic and commits them.
 
 use std::collections::BTreeMap;
 

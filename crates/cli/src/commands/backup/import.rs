@@ -26,14 +26,15 @@ use crate::terminal::{Failure, Globals, Interrupt, chain, shell_word};
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The minimum size of the producer's buffer for unacked records.
 const PRODUCER_BYTES: usize = 32 << 20;
-/// The largest batch that a topic can accept. A larger record can only have been stored compressed,
-/// so the import must compress it too.
+/// The largest batch that any topic can accept. If the backup holds a larger record, the original
+/// topic must have stored it compressed, so the import must compress it too.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// Creates a topic from a backup file, then verifies the topic against the file.
 ///
-/// The file, the topic and the groups are all validated before the topic is created. Offsets are
-/// committed after the records, so that no group resumes on an incomplete topic.
+/// The import first validates the file, the destination topic and the consumer groups, and only
+/// then creates the topic. It commits the groups' offsets after writing the records, so that no
+/// group starts consuming an incomplete topic.
 pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode, Failure> {
     let file = Source::open(&args.file)?;
     let contents = file.lines().map_err(Damage::from).and_then(Contents::check);
@@ -50,8 +51,8 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
 
     let mut interrupt = Interrupt::listen()?;
     match &held {
-        // If the creation fails, don't advise the user to resume or delete the topic: another
-        // client may have created it.
+        // If creating the topic fails, return the error without the usual advice to resume the
+        // import or delete the topic. The topic may belong to another client that just created it.
         None => destination::create(&import).await?,
         Some(held) => {
             let compared = interrupt.race(import.compare_beginning(held)).await;
@@ -174,9 +175,9 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Computes the checksums that a partially imported topic must have. `held` gives the number of
-    /// records that each partition of the topic already holds, and only that many of the file's
-    /// records are included.
+    /// Computes the checksums that the topic must have if it is a partial import of this file. For
+    /// each partition `p`, the checksum covers the file's first `held[p]` records, where `held[p]`
+    /// is the number of records that the topic's partition already holds.
     fn beginning(&self, held: &[u64]) -> Result<Sums, Damage> {
         let mut reader = Reader::open(self.file.lines()?)?;
         let mut sums = Sums::default();

@@ -1,7 +1,8 @@
 //! Translates committed offsets into offsets of the imported topic.
 //!
-//! An import numbers each partition from 0 without gaps, so the new offset is the number of records
-//! in the backup that precede the old one. That also holds where compaction left gaps.
+//! An import numbers each partition's records from 0 without gaps. So a committed offset translates
+//! to the number of the partition's records in the backup that have a lower offset. This is correct
+//! even if compaction left gaps in the original offsets.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +10,8 @@ use std::collections::BTreeMap;
 /// committed offsets before it adds the first record.
 #[derive(Debug, Default)]
 pub(super) struct Positions {
-    /// For each partition and committed offset, the number of records between the next lower
-    /// committed offset and this one.
+    /// Maps a partition and committed offset to a number of records. The number counts the records
+    /// below that offset, but at or above the partition's next lower committed offset.
     between: BTreeMap<(u32, u64), u64>,
 }
 

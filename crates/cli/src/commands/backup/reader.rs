@@ -66,8 +66,8 @@ pub(crate) enum Item {
 
 /// Reads the lines of a backup.
 ///
-/// Items are returned before their checksum is verified. The file is known to be intact only once
-/// [`Reader::next`] returns `None`.
+/// The reader returns each record or committed offset before it has verified the checksum that
+/// covers it. The file is known to be intact only once [`Reader::next`] returns `None`.
 #[derive(Debug)]
 pub(crate) struct Reader<R> {
     input: R,
@@ -120,7 +120,7 @@ impl<R: BufRead> Reader<R> {
         &self.topic
     }
 
-    /// The line number of the last item, starting at 1.
+    /// The line number of the record or committed offset that was returned last, counted from 1.
     pub(crate) fn line(&self) -> u64 {
         self.line
     }
@@ -139,8 +139,9 @@ impl<R: BufRead> Reader<R> {
             self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
             self.line += 1;
             if !read_line(&mut self.input, &mut self.buffer)? {
-                // The last line has no line feed. If it is an `end` line with a valid checksum, an
-                // editor only dropped the line feed. Otherwise the file is truncated.
+                // The file's last line has no line feed. Accept that for an end marker with a valid
+                // checksum, since an editor may have dropped the line feed. In any other case, the
+                // file is truncated.
                 self.buffer.push(b'\n');
                 if !self.buffer.starts_with(END) || self.check_crc().is_err() {
                     return Err(Damage::Cut { line: self.line });

@@ -62,8 +62,8 @@ impl<'a> Restore<'a> {
             let Item::Record(record) = item else { continue };
             self.write(reader.line(), record).await?;
             if progress.step() {
-                // Skipping records that are already imported never blocks, so yield to notice
-                // Ctrl-C.
+                // Yield to the async runtime, so that Ctrl-C is noticed. The loop would otherwise
+                // never yield while it skips records that an earlier import wrote.
                 yield_now().await;
             }
         }

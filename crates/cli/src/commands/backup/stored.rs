@@ -8,13 +8,14 @@ use super::sums::Sums;
 use crate::commands::consume::{BoundedReader, consumed};
 use crate::terminal::Failure;
 
-/// Reads each partition from its start position up to its end.
+/// Creates a reader that reads each partition in `ranges` from its start position up to its end
+/// offset.
 pub(super) async fn reader(
     client: &Client,
     ranges: impl IntoIterator<Item = (TopicPartition, Position, Offset)>,
 ) -> Result<BoundedReader, Failure> {
-    // Set `Until::End` as well as the explicit end offsets. Otherwise the reader would wait forever
-    // on a partition whose range holds no records.
+    // Make the reader also stop at the end of the log. If a partition's range holds no records, the
+    // reader would otherwise wait forever for a record that reaches the range's end offset.
     let mut reader = client.reader().until(Until::End);
     let mut ends = Vec::new();
     for (partition, start, end) in ranges {

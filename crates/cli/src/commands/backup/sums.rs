@@ -40,7 +40,8 @@ impl Sums {
     /// Adds a record.
     ///
     /// # Errors
-    /// Returns the lowest allowed offset if the record's offset does not increase.
+    /// Fails if the record's offset is not higher than that of the partition's previous record. The
+    /// error holds the lowest offset that would be accepted.
     pub(crate) fn add(&mut self, record: &Consumed) -> Result<(), Offset> {
         let new = Sum { first: record.offset, last: record.offset, records: 0, crc: 0 };
         let sum = self.partitions.entry(record.partition).or_insert(new);

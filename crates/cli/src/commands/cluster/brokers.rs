@@ -28,7 +28,7 @@ pub(crate) struct BrokerView {
     addresses: Vec<AddressView>,
 }
 
-/// The feature levels that a broker supports.
+/// The range of feature levels (like Kafka's `metadata.version`) that a broker supports.
 #[derive(Debug, Serialize)]
 struct LevelsView {
     min: u32,

@@ -77,9 +77,9 @@ async fn poll(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure>
     let deadline = Instant::now() + args.wait.unwrap_or_default();
     let client = loop {
         match connect(globals).await {
-            // With `--wait`, retry the connection, since the broker may only be busy. If this
-            // command runs as a container's pre-stop hook and fails early, the broker is stopped
-            // without the safety check.
+            // With `--wait`, retry a failed connection, since the broker may only be busy. Giving
+            // up early is unsafe when this command is a container's pre-stop hook: the broker is
+            // stopped as soon as the hook exits, even though the check never ran.
             Err(_) if args.wait.is_some() && Instant::now() + POLL_INTERVAL < deadline => {
                 sleep(POLL_INTERVAL).await;
             }
@@ -95,8 +95,8 @@ async fn poll(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure>
             Ok(response) if response.can_stop || timed_out => return Ok(response),
             Err(error) if timed_out || !error.is_retriable() => return Err(error.into()),
             Ok(response) => {
-                // Print why the broker cannot be stopped yet whenever the reason changes, so the
-                // user can tell if waiting will help.
+                // Print the reason why the broker cannot be stopped yet, so that the user can tell
+                // whether waiting will help. Print it again only when it changes.
                 let now = response.risks.first().map_or(response.summary, format_risk);
                 if now != reason {
                     eprintln!("waiting: {now}");

@@ -85,8 +85,8 @@ async fn wait(admin: &Admin, args: &DrainArgs, replicas: u32) -> Result<u32, Fai
     let deadline = args.wait.map(|wait| Instant::now() + wait);
     let mut step = Step::new("draining", replicas.into());
     let mut left = replicas;
-    // The broker that responds may have stale metadata that doesn't show the drain yet. So conclude
-    // that the drain was cancelled only if an earlier response did show it.
+    // A response that doesn't show the drain may come from a broker with stale metadata. So treat
+    // the drain as cancelled only if it disappears after an earlier response showed it.
     let mut was_seen = false;
     loop {
         match admin.cluster().await {

@@ -61,8 +61,8 @@ pub(super) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the brokers that must be upgraded before the cluster can go beyond feature level
-/// `level`, if other brokers already support a higher level.
+/// Returns the brokers that support no feature level above `level`, and so keep the cluster from
+/// going higher. Returns an empty list if that is true of every broker.
 fn behind(cluster: &ClusterDescription, level: FeatureLevel) -> Vec<u32> {
     let newest = |broker: &BrokerDescription| {
         broker.software.as_ref().map_or(FeatureLevel::FIRST, |software| software.levels.max)

@@ -53,7 +53,8 @@ impl From<BrokerOutage> for Outage {
 }
 
 impl Outage {
-    /// Returns a copy without the running timers, so that elapsed time does not count as a change.
+    /// Returns a copy without the downtime and the countdown to the rebuild. Comparing such copies
+    /// shows whether the status has changed, apart from the passing of time.
     pub(super) fn without_timers(&self) -> Self {
         let due = self.rebuild_in_ms.map(|left| u64::from(left > 0));
         Self { gone_ms: None, rebuild_in_ms: due, ..self.clone() }

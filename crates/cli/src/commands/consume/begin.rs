@@ -26,8 +26,8 @@ pub(super) async fn reader(
         builder = builder.unavailable_timeout(within);
     }
     if args.partitions.is_empty() && args.until.is_none() {
-        // Read partitions that are added later from their beginning. The loop below sets the start
-        // positions of the existing partitions.
+        // Subscribe to each whole topic, so that partitions added later are read from their
+        // beginning. The next loop overrides that start position for the existing partitions.
         for topic in &args.topics {
             builder = builder.topic(topic, Position::Earliest);
         }
@@ -41,8 +41,8 @@ pub(super) async fn reader(
         Some(Until::Offset(offset)) => (builder.until(ReadUntil::Offset(*offset)), None),
         Some(Until::Time(moment)) => {
             let ends = ends(client, moment, &partitions, zone).await?;
-            // Also stop at the log end. If no record is newer than the `--until` time, the reader
-            // would otherwise wait forever for one.
+            // Make the reader also stop at the end of the log. Otherwise it would wait forever on a
+            // partition that has no record newer than the `--until` time.
             (builder.until(ReadUntil::End), Some(ends))
         }
     };

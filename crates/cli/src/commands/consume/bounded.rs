@@ -13,8 +13,8 @@ pub(crate) struct BoundedReader {
 }
 
 impl BoundedReader {
-    /// Wraps `reader` so that it stops at each partition's offset in `ends`, if given. The reader
-    /// may also finish earlier by itself.
+    /// Wraps `reader`. If `ends` is given, reading stops in each partition at the offset listed
+    /// there, or earlier if `reader` has no more records.
     pub(crate) fn new(reader: Reader, ends: Option<Vec<(TopicPartition, Offset)>>) -> Self {
         Self { reader, ends: ends.map(Ends::new) }
     }

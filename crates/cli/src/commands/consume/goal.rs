@@ -1,4 +1,5 @@
-//! Tracks when a consumer group has reached `--until`, so that this member can exit.
+//! Tracks whether a consumer group has consumed every partition up to the `--until` position, so
+//! that this member can exit.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,8 @@ use crate::terminal::position::{From, Until};
 use crate::terminal::{Failure, Zone};
 
 /// The offset at which `--until` stops in each partition. A partition is finished when this group
-/// member has printed all records before that offset, or when any member has committed it.
+/// member has printed all records before that offset, or when the group's committed offset has
+/// reached that offset.
 #[derive(Debug)]
 pub(super) struct Goal {
     ends: BTreeMap<TopicPartition, Offset>,
@@ -45,10 +47,9 @@ impl Goal {
 
     fn new(ends: Vec<(TopicPartition, Offset)>, from: &From) -> Self {
         let ends: BTreeMap<_, _> = ends.into_iter().collect();
-        // An empty partition has nothing to print, so with `--from start` it is finished at once.
-        // With any other `--from`, it is finished only when the group has committed its start
-        // position. Without that commit, the next run would apply `--from` again, and skip the
-        // records written between the two runs.
+        // With `--from start`, an empty partition counts as finished immediately. With any other
+        // `--from`, the group must first commit a start offset for the partition. Otherwise the
+        // next run would apply `--from` again, and skip the records written between the two runs.
         let open = ends.iter().filter(|(_, end)| **end > Offset::ZERO || *from != From::Start);
         let open = open.map(|(partition, end)| (partition.clone(), *end)).collect();
         Self { ends, open }
@@ -59,8 +60,8 @@ impl Goal {
         self.ends.get(partition).is_some_and(|end| offset < *end)
     }
 
-    /// Notes that the partition has been consumed up to offset `next` (exclusive), and marks it as
-    /// finished if that reaches its `--until` offset.
+    /// Records that the partition has been consumed up to offset `next` (exclusive). The partition
+    /// is finished once `next` reaches the offset at which `--until` stops.
     pub(super) fn reach(&mut self, partition: &TopicPartition, next: Offset) {
         if self.open.get(partition).is_some_and(|end| next >= *end) {
             self.open.remove(partition);

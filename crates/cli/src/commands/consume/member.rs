@@ -22,11 +22,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// periodic `--until` check interrupt the wait.
 const RECORDS_WAIT: Duration = Duration::from_secs(3_600);
 
-/// Joins the group, prints records until the requested end or a signal, then commits and leaves.
+/// Joins the consumer group and prints records until it reaches `--until` or `-n`, or a signal
+/// arrives. Then commits the offsets and leaves the group.
 ///
-/// A record is marked for commit only after stdout is flushed, so a crash of this process causes
-/// redelivery rather than loss. If stdout is a pipe and its reader dies, however, up to 64 KiB of
-/// records may be committed without having been read.
+/// A record becomes eligible for commit only after it is flushed to stdout. So if this process
+/// crashes, records are redelivered rather than lost. There is one exception: if stdout is a pipe
+/// and the process reading it dies, up to 64 KiB of committed records may be lost in the pipe.
 pub(super) async fn run(
     client: &Client,
     args: &ConsumeArgs,
@@ -43,7 +44,8 @@ pub(super) async fn run(
     let left = args.number.unwrap_or(u64::MAX);
     let mut printer = Printer { consumer, sink, goal, left };
     let printed = printer.print(&membership.group, interrupt).await;
-    // Close even after an error, to commit the printed records and release the partitions.
+    // Close the consumer even after an error. Closing commits the offsets of the printed records
+    // and releases this member's partitions.
     let closed = printer.consumer.close().await.map_err(Failure::from);
     printed.and(closed)
 }

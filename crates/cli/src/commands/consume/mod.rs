@@ -25,9 +25,9 @@ use crate::terminal::{Failure, Globals, Interrupt};
 pub(crate) async fn run(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCode, Failure> {
     let membership = Membership::of(args, globals.zone())?;
     let client = connect(globals).await?;
-    // Without `--until`, treat a closed stdout like Ctrl-C, so that `| head` ends an idle command.
-    // With `--until`, don't: the exit code must say whether all records were read, and an interrupt
-    // is reported as a failure to read them.
+    // Without `--until`, treat a closed stdout like Ctrl-C, so that `consume | head` exits even if
+    // no more records arrive. With `--until`, listen only for signals. The exit code must then say
+    // whether all records were read, so any interrupt would make the command fail.
     let mut interrupt = match args.until {
         None => Interrupt::listen_with_stdout()?,
         Some(_) => Interrupt::listen()?,

@@ -34,9 +34,9 @@ impl Sink {
 }
 
 impl<W: Write> Sink<W> {
-    /// Creates a sink that writes to `out`. A `--format` template takes precedence. Without one,
-    /// the sink writes JSON if `--json` is set or `json` is true, which means that `-o` selects
-    /// JSON.
+    /// Creates a sink that writes to `out`. It uses the `--format` template if there is one.
+    /// Otherwise it writes JSON if `--json` is set or `json` is true. The caller sets `json` when
+    /// `-o` selects a JSON format.
     fn new(out: W, record_format: &RecordFormat, json: bool, zone: Zone) -> Self {
         let encoding = match &record_format.format {
             Some(template) => Encoding::Template(template.clone()),

@@ -12,12 +12,12 @@ use super::sink::Sink;
 use crate::terminal::record::{Consumed, Content};
 use crate::terminal::{Failure, Interrupt, Outcomes, chain};
 
-/// Prints at most `number` records, until the reader ends or a signal arrives. An error in one
-/// partition stops the command immediately, unless `to_end` is set. In that case the command first
-/// finishes reading the other partitions.
+/// Prints records until the reader ends, `number` records are printed, or a signal arrives. If
+/// reading a partition fails, this stops immediately. With `to_end`, it first finishes reading the
+/// other partitions.
 ///
-/// The sink is flushed only before waiting and at the end, so available records are written in
-/// batches.
+/// To batch its writes, this flushes `sink` only when it has to wait for more records, and at the
+/// end.
 pub(crate) async fn print_records(
     mut reader: BoundedReader,
     mut sink: Sink,

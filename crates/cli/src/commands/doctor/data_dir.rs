@@ -34,7 +34,7 @@ impl Probe {
             fs::create_dir(&dir)?;
             probe.made.push(dir);
         }
-        // `exists` is also true for a regular file, so check that the path is a directory.
+        // Fail if the path is a regular file, which the `exists` check above also accepts.
         fs::read_dir(path)?;
         Ok(probe)
     }
@@ -78,8 +78,8 @@ pub(super) fn inspect(path: &Path, broker: Option<BrokerId>) -> (Vec<Finding>, O
     (findings, Some(probe))
 }
 
-/// Reports whether the directory is writable. In `seen`, `Ok(true)` means that the check had to
-/// create the directory, and `Ok(false)` that it already existed.
+/// Reports whether the data directory is writable. `seen` is the result of trying to write to it:
+/// `Ok(true)` if the directory had to be created first, and `Ok(false)` if it already existed.
 fn judge(path: &Path, seen: Result<bool, &io::Error>) -> Finding {
     let path = path.display();
     match seen {

@@ -41,8 +41,9 @@ pub(super) fn inspect(dir: &Path, free_min: u64) -> [Finding; 2] {
     [judge_kind(kind_of(&mounts, &dir)), judge_space(free.map_err(|err| err.to_string()), free_min)]
 }
 
-/// Finds the file system type of `dir` in `mountinfo` (proc(5)). The deepest enclosing mount point
-/// wins. Among mounts at the same path, the last one hides the others.
+/// Returns the type of the file system that holds `dir`. `mounts` is the text of
+/// `/proc/self/mountinfo`. This picks the deepest mount point that contains `dir`. If several file
+/// systems are mounted there, it picks the last, which hides the others.
 fn kind_of(mounts: &str, dir: &Path) -> Option<String> {
     let mut nearest: Option<(usize, &str)> = None;
     for line in mounts.lines() {

@@ -10,8 +10,8 @@ use super::finding::Finding;
 
 const KAFKA_BIND_CHECK: &str = "listener kafka";
 
-/// A listener that the configuration turns on, with the names that the report shows for its two
-/// checks: binding its address, and validating its advertised address.
+/// An enabled listener. `doctor` checks that its address can be bound, and that its advertised
+/// address is valid. The `_check` fields hold the names of those two checks in the report.
 pub(super) struct Listener<'a> {
     pub(super) name: Endpoint,
     pub(super) bind: &'a HostPort,

@@ -1,8 +1,9 @@
 //! `tidelog doctor`: checks whether a broker can run on this machine.
 //!
-//! Each module gathers observations, and a pure `judge` function turns them into a
-//! [`Finding`](finding::Finding). The checks leave no files behind and do not disturb a running
-//! broker: its lock and ports are just reported as in use.
+//! Each module inspects one part of the machine, and a pure `judge` function turns the result into
+//! a [`Finding`](finding::Finding), which is one line of the report. The checks leave no files
+//! behind and do not disturb a running broker. They only report that its data directory is locked
+//! and its ports are in use.
 
 mod addresses;
 mod clock;

@@ -12,7 +12,8 @@ use super::finding::{Finding, size};
 const FILES: &str = "open files";
 const MEMORY: &str = "memory";
 
-/// The number of replicas per broker that the estimates assume.
+/// The number of replicas that a broker is assumed to host, when estimating how many open files and
+/// how much memory it needs.
 const REPLICAS: u64 = 1_000;
 
 /// Checks the open file limit and the available memory.
@@ -54,7 +55,7 @@ fn judge_files(allowed: Option<u64>, wanted: u64, connections: u32) -> Finding {
 fn memory_of(meminfo: &str, limits: &[String]) -> Option<u64> {
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     let total = total.and_then(|rest| rest.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    // A cgroup without a limit contains `max`, which does not parse and is skipped.
+    // A cgroup without a memory limit reports the word `max`. Skip it, since it is not a number.
     let limits = limits.iter().filter_map(|limit| limit.trim().parse::<u64>().ok());
     limits.chain(total.map(|kib| kib << 10)).min()
 }

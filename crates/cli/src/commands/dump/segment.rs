@@ -208,8 +208,8 @@ impl EntryView {
             (false, 0) => "-".to_owned(),
             (false, _) => format!("{}..{end}", self.base_offset),
         };
-        // Raft entries that precede the log's first record, such as the initial membership, have no
-        // append time and store 0.
+        // Show a dash if the append time is 0, which means that the entry has none. That is true of
+        // Raft entries written before the log's first record, such as the initial membership.
         let time = match self.append_time_ms {
             0 => "-".to_owned(),
             ms => zone.show(Timestamp(ms)),

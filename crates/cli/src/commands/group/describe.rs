@@ -89,7 +89,8 @@ async fn show(
     Ok(outcomes)
 }
 
-/// Whether the group lags in a compacted topic, where the lag may count removed records.
+/// Whether the group has lag in a compacted topic. Such a lag may include records that compaction
+/// has removed.
 async fn lags_in_compacted_topic(admin: &Admin, info: &GroupDescription) -> bool {
     let behind =
         info.partitions.iter().filter(|it| matches!(it.lag, Some(Ok(lag)) if lag.records > 0));

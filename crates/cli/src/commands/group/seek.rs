@@ -58,8 +58,8 @@ pub(super) async fn run(globals: &Globals, args: &SeekArgs) -> Result<ExitCode, 
         return Ok(ExitCode::SUCCESS);
     }
     confirm(globals, &consequence(&group, &plan))?;
-    // Use the offsets that the user confirmed: `start`, `end` or a time may resolve differently
-    // now.
+    // Reset to the exact offsets that the user confirmed. Looking up `start`, `end` or a time again
+    // could give different offsets.
     let targets = plan.into_iter().map(|(at, reset)| (at, Position::Offset(reset.offset)));
     let mut outcomes = Outcomes::default();
     let mut resets = Vec::new();

@@ -18,7 +18,7 @@ pub(crate) struct GroupView {
     members: Vec<MemberView>,
 }
 
-/// A member and its assigned partitions, which JSON calls `holdings`.
+/// A group member and its assigned partitions. The JSON output lists them under `holdings`.
 #[derive(Debug, Serialize)]
 struct MemberView {
     member: String,

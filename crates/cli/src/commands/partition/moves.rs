@@ -103,9 +103,9 @@ fn confirm_fewer(
     confirm(globals, &format!("this leaves {named}{more}"))
 }
 
-/// Returns whether a partition's move is complete. It is not enough that no move is in progress,
-/// because a broker with stale metadata doesn't know of the move yet. So this also checks that the
-/// replicas are the requested ones.
+/// Returns whether a partition's move is complete: no move is in progress, and the partition has
+/// the requested replicas. The second check is needed because a broker with stale metadata doesn't
+/// know of the move yet, and so reports none in progress.
 fn is_complete(args: &MoveArgs, name: &TopicPartition, view: &PartitionView) -> bool {
     let wanted = args.moves.iter().find(|one| one.partition == *name);
     let wanted = wanted.into_iter().flat_map(|one| one.replicas.iter().map(|id| id.0));

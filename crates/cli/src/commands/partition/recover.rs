@@ -1,6 +1,6 @@
-//! `tidelog partition unsafe-recover`: restarts Raft groups that have permanently lost their quorum
-//! from one surviving replica. Like Kafka's unclean leader election, this can lose acknowledged
-//! records.
+//! `tidelog partition unsafe-recover`: recovers Raft groups that have permanently lost their
+//! quorum. Each is restarted from one surviving replica. Like Kafka's unclean leader election, this
+//! can lose acknowledged records.
 
 use std::process::ExitCode;
 use std::time::Duration;

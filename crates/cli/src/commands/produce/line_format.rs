@@ -20,17 +20,18 @@ pub(super) enum LineFormat {
     /// The line is the value. The `Input` holds the key, headers and partition from the command
     /// line.
     Value(Input),
-    /// The line is a key, a separator and a value. The `Input` holds the headers and partition from
-    /// the command line, and the bytes are the separator.
+    /// The line holds a key, a separator and a value. The first field holds the headers and
+    /// partition from the command line. The second field is the separator.
     Keyed(Input, Vec<u8>),
-    /// The input is JSON records. `partition`, if set, overrides each record's partition number.
-    /// With `repartition`, the producer ignores that number and chooses the partition itself.
+    /// The input is JSON records, which may specify their partition. `partition`, if set, is used
+    /// for all records instead. If `repartition` is true, the producer chooses each record's
+    /// partition and ignores the one in the input.
     Json { partition: Option<PartitionId>, repartition: bool },
 }
 
 impl LineFormat {
-    /// Whether to skip `line` because it is blank. This applies only with `-K`: otherwise a blank
-    /// line is a record with an empty value.
+    /// Whether to skip `line` because it is blank. This applies only with `--key-separator`. In
+    /// plain input, a blank line is a record with an empty value.
     pub(super) fn skips(&self, line: &[u8]) -> bool {
         let Self::Keyed(_, separator) = self else { return false };
         line.trim_ascii().is_empty() && find(line, separator).is_none()

@@ -39,8 +39,8 @@ fn pump(input: impl Read, line_format: &LineFormat, encoding: Encoding, chunks: 
     let sent =
         Records::new(input, line_format, encoding).and_then(|records| read_chunks(records, chunks));
     if let Err(failure) = sent {
-        // Ignore a failed send: the receiver is dropped only after the command has already failed
-        // or was interrupted.
+        // Pass the error to the producer task. If the channel is closed, drop the error: the
+        // command has already failed or been interrupted.
         let _ = chunks.blocking_send(Chunk { records: Vec::new(), error: Some(failure) });
     }
 }
@@ -49,8 +49,8 @@ fn read_chunks(mut input: Records<'_>, chunks: &Sender<Chunk>) -> Result<(), Fai
     loop {
         let mut records = Vec::new();
         let more = fill(&mut input, &mut records);
-        // Stop reading stdin if the channel is closed, which happens after a record has failed to
-        // be produced.
+        // Stop reading stdin if the producer task has closed the channel, which it does after
+        // failing to produce a record.
         let gone =
             !records.is_empty() && chunks.blocking_send(Chunk { records, error: None }).is_err();
         if gone || !more? {
@@ -66,7 +66,8 @@ fn fill(input: &mut Records<'_>, records: &mut Vec<Numbered>) -> Result<bool, Fa
     while let Some(line_bytes) = input.read(records)? {
         bytes += line_bytes;
         let full = records.len() >= CHUNK_RECORDS_MAX || bytes >= CHUNK_BYTES_MAX;
-        // Without a complete line in the buffer, the next read may block. Send what we have first.
+        // If no complete line is buffered, the next read may block. End the chunk here, so that the
+        // records read so far are produced without waiting.
         if full || !input.has_line() {
             return Ok(true);
         }

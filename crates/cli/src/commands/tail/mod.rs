@@ -14,7 +14,8 @@ use crate::connection::{connect, select_partitions};
 use crate::terminal::record::Consumed;
 use crate::terminal::{Failure, Globals, Interrupt};
 
-/// The maximum for `-n`. The records are kept in memory until all partitions have been read.
+/// The maximum for `-n`, the number of existing records to print. It bounds memory use, because
+/// those records are buffered until all partitions have been read.
 const NUMBER_MAX: u64 = 10_000;
 
 /// Arguments of `tidelog tail`.

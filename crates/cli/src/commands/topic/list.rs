@@ -31,13 +31,13 @@ const COLUMNS: &[Column] = &[
 /// The reported replica sizes in bytes, by topic name and partition.
 type ReplicaSizes = HashMap<(String, u32), Vec<u64>>;
 
-/// A topic with its size. The sizes are absent if no replica of some partition reported one.
+/// A topic with its size. The sizes are `None` if any partition's size is unknown, because none of
+/// its replicas reported it.
 #[derive(Debug, Serialize)]
 struct Row {
     #[serde(flatten)]
     topic: TopicView,
-    /// The topic's size without replication: the sum, over all partitions, of the size of the
-    /// partition's largest replica.
+    /// The topic's size without replication. It adds up the largest replica of each partition.
     size_bytes: Option<u64>,
     /// The total size of all the topic's replicas on live brokers.
     all_replicas_bytes: Option<u64>,

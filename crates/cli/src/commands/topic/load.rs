@@ -93,8 +93,8 @@ async fn offsets(
         let items: Vec<_> = partitions.iter().map(|partition| (partition.clone(), at)).collect();
         timeout(OFFSETS_TIMEOUT, admin.list_offsets(items))
     };
-    // Drop the errors: such a partition is shown without offsets, and `cluster health` shows the
-    // cause.
+    // Ignore errors and timeouts. The affected partitions are shown without offsets, and the user
+    // can find the cause with `cluster health`.
     let responses = join_all(by_leader.values().map(ask)).await.into_iter().flatten().flatten();
     responses.filter_map(|(name, listed)| Some((name, listed.ok()?.offset))).collect()
 }

@@ -21,7 +21,7 @@ struct Report {
     topic: String,
     replication_factor: u32,
     dry_run: bool,
-    /// Whether every partition was seen with exactly its new replicas.
+    /// Whether the command saw every partition finish moving to its new replicas.
     settled: bool,
     moves: Vec<Move>,
 }
@@ -87,9 +87,9 @@ async fn wait_until_settled(admin: &Admin, args: &SetReplicationFactorArgs) -> R
     }
 }
 
-/// Returns whether every partition has finished moving. This also checks the number of replicas,
-/// because a broker with stale metadata doesn't know of the change yet and shows no move in
-/// progress.
+/// Returns whether the change is complete: no partition is moving, and each has the requested
+/// number of replicas. The second check is needed because a broker with stale metadata doesn't know
+/// of the change yet, and so reports no move in progress.
 async fn is_settled(
     admin: &Admin,
     args: &SetReplicationFactorArgs,

@@ -1,4 +1,5 @@
-//! Finds the topics whose offsets have gaps, so that a range of offsets is not a count of records.
+//! Finds compacted topics. Their offsets have gaps, so subtracting two offsets does not give the
+//! number of records between them.
 
 use std::collections::BTreeSet;
 

@@ -15,9 +15,11 @@ use tidelog_types::{Offset, TopicPartition};
 use super::{compacted_topics, list};
 use crate::terminal::Failure;
 
-/// Up to this count, the search for the last records runs on every topic. The search reads the
-/// records an extra time, so for a larger count it runs only on compacted topics. Other topics are
-/// then assumed to have no gaps in their offsets, though an earlier cleanup policy can leave some.
+/// The largest N for which the last N records are found by reading the log, whatever the topic.
+///
+/// That search reads the records an extra time, so for a larger N it is used only on compacted
+/// topics. In other topics, the last N offsets are taken to be the last N records. They can hold
+/// fewer records if the topic was compacted in the past.
 const ALWAYS_SEARCH_MAX: u64 = 10_000;
 
 /// How many partitions are searched for their last records at the same time.
@@ -70,8 +72,7 @@ async fn search(
     Ok(log.end)
 }
 
-/// Returns the offset that is `count` before the end of the range `log`, or the start of the range
-/// if it is shorter than that.
+/// Returns `log.end - count`, or `log.start` if the range has fewer than `count` offsets.
 fn last_offsets(log: &Range<Offset>, count: u64) -> Offset {
     Offset(log.end.0.saturating_sub(count)).max(log.start)
 }

@@ -24,7 +24,8 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Checks the acks and the earlier reads against the final read.
+    /// Compares the acks, and the records that readers saw during the run, with the final read of
+    /// the whole topic.
     ///
     /// `expected` returns the hash that a record's content should have. It is needed for records
     /// that were stored but never acked, because no ack holds their hash.

@@ -1,10 +1,12 @@
 //! A client-side checker for the cluster's durability and ordering guarantees.
 //!
-//! A run fills a [`Ledger`] with the number of records each producer sent, the acks it received,
-//! the result of a final complete read, and the records that other readers saw during the run.
-//! [`Ledger::check`] compares them and returns a [`Verdict`]. Only [`mod@file`] does I/O, and records
-//! are reduced to a [`RecordId`] and a fingerprint. This keeps the checker small enough to review,
-//! and lets its tests inject one fault at a time.
+//! A test run fills a [`Ledger`] with its history: how many records each producer sent, the acks,
+//! the records that readers saw during the run, and a final read of the whole topic.
+//! [`Ledger::check`] compares them and returns a [`Verdict`].
+//!
+//! The checker sees only each record's [`RecordId`] and a hash of its content, and only
+//! [`mod@file`] does I/O. This keeps the checker small enough to review, and lets its tests inject
+//! one fault at a time.
 //!
 //! The checks, labeled as in `docs/guarantees.md`:
 //! - P1: every acked record is read back;

@@ -1,4 +1,4 @@
-//! Acks and read records, reduced to the ids and hashes that an audit compares.
+//! The data that an audit compares: the id and content hash of each record that was acked or read.
 
 use tidelog_types::{Offset, PartitionId};
 

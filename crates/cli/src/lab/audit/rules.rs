@@ -27,8 +27,8 @@ pub(super) fn density(reads: &[Read], verdict: &mut Verdict) {
     }
 }
 
-/// Checks that a reader, which may start at any offset, then sees every later offset once and in
-/// order (guarantee P6 in `docs/guarantees.md`).
+/// Checks that a reader saw consecutive offsets, without gaps or repeats (guarantee P6 in
+/// `docs/guarantees.md`). The reader may have started at any offset.
 pub(super) fn continuity(seen: &[Read], verdict: &mut Verdict) {
     let Some(first) = seen.first() else { return };
     let mut next = first.offset;
@@ -88,8 +88,8 @@ pub(super) fn durability(
     }
 }
 
-/// Checks that every record that was read or acked was also sent, and that records stored without
-/// an ack have the content that was sent.
+/// Checks that every record that was read or acked was also sent. For a record that was stored but
+/// never acked, also checks that its content matches what was sent.
 pub(super) fn origin(
     sent: &[u64],
     acks: &[Ack],
@@ -162,8 +162,8 @@ pub(super) fn producer_order(reads: &[Read], verdict: &mut Verdict) {
 /// Checks that if one send to a partition completed before another began, the earlier send has the
 /// lower offset (guarantee P3 in `docs/guarantees.md`).
 ///
-/// `acks` is sorted by partition and offset. No send may have completed before a send with a lower
-/// offset began, so it is enough to track the latest start time in each partition.
+/// `acks` is sorted by partition and offset. The scan remembers the latest start time among the
+/// partition's sends with lower offsets. A send that completed before that time is out of order.
 pub(super) fn time_order(acks: &[Ack], verdict: &mut Verdict) {
     let mut latest: Option<Ack> = None;
     for ack in acks {

@@ -1,8 +1,8 @@
 //! `tidelog bench e2e`: measures end-to-end latency from producer to reader.
 //!
-//! The reader tails the whole topic over separate connections. Latency is measured from each
-//! record's scheduled send time, to avoid coordinated omission. Every record must arrive exactly
-//! once.
+//! The reader follows the whole topic over its own connections. Latency is measured from the time
+//! at which each record was scheduled to be sent, so it includes any delay in sending (no
+//! coordinated omission). Every record must arrive exactly once.
 
 use std::pin::pin;
 use std::process::ExitCode;

@@ -25,8 +25,8 @@ const PARTITIONS_PER_REQUEST: usize = 500;
 /// A partition, and the state of its Raft group as its leader reports it.
 type Leader = (TopicPartition, RaftDescription);
 
-/// Runs `work` in an empty directory until it finishes or Ctrl-C is pressed. A temporary directory
-/// is kept only if `work` fails.
+/// Runs `work` until it finishes or Ctrl-C is pressed. `work` gets an empty directory: `dir` if
+/// given, or else a temporary one. The temporary directory is deleted unless `work` fails.
 pub(super) async fn in_work_dir<T>(
     dir: Option<&Path>,
     prefix: &str,
@@ -34,7 +34,8 @@ pub(super) async fn in_work_dir<T>(
 ) -> Result<T, Failure> {
     let work_dir = WorkDir::new(dir, prefix).map_err(local)?;
     let mut interrupt = Interrupt::listen()?;
-    // An interrupt drops the cluster, which kills the brokers, and removes temporary data.
+    // On Ctrl-C, `work` is dropped, which kills its brokers. The early return then drops
+    // `work_dir`, which deletes the directory if it is temporary.
     let done = interrupt.race(work(work_dir.path())).await.ok_or_else(interrupted)?;
     done.map_err(|failure| {
         failure.next_step(format!(
@@ -108,7 +109,8 @@ pub(super) async fn in_sync(
 }
 
 /// Waits until every replica on a restarted broker has reached its leader's current commit index.
-/// This asks the broker itself, because the leader's view of it may predate the restart.
+/// This asks the restarted broker for its progress, because a leader may still report the progress
+/// from before the restart.
 pub(super) async fn caught_up(
     client: &Client,
     topic: &Topic,
@@ -140,7 +142,7 @@ pub(super) async fn caught_up(
     .await
 }
 
-/// Every partition's Raft group as its leader sees it.
+/// Returns the Raft state of every partition of `topic`, as reported by the partition's leader.
 ///
 /// Looks up the leaders on every call. The client's cached leaders may predate the last election,
 /// and a former leader would still respond.
@@ -194,8 +196,9 @@ pub(super) async fn serving(
         Ok(info.partitions.len() == topic.partitions as usize && leaders.all(led))
     })
     .await?;
-    // Use a new client, which has no stale leaders cached. Listing offsets then proves that every
-    // leader is serving, because a leader responds only once a quorum has confirmed it.
+    // Check that every leader serves requests by listing the end offsets. A leader answers that
+    // request only after a quorum has confirmed its leadership. Use a new client, because the
+    // existing one may have cached former leaders.
     let client = connect(globals, cluster).await?;
     topic.offsets(&client, OffsetAt::Latest).await.map(drop)
 }

@@ -29,8 +29,8 @@ impl Payloads {
         Self((0..PAYLOADS).map(|_| payload()).collect())
     }
 
-    /// Generates values of the given size that compress about as well as JSON events, because they
-    /// have fixed field names and random numbers.
+    /// Generates text values of the given size. They consist of JSON with fixed field names and
+    /// random numbers, so they compress about as well as real JSON events.
     pub(super) fn text(bytes: u32) -> Self {
         let (bytes, mut random) = (bytes as usize, rand::rng());
         let mut payload = || {
@@ -44,8 +44,8 @@ impl Payloads {
             text.truncate(bytes);
             text.into()
         };
-        // Use an odd number of values. Records go to the partitions round-robin, so with an even
-        // number, each partition could see only a few of the values.
+        // Make the number of values odd. Records cycle through both the values and the partitions.
+        // If both counts were even, each partition would only ever get some of the values.
         let count = (TEXT_BYTES / bytes.max(100)).max(PAYLOADS) | 1;
         Self((0..count).map(|_| payload()).collect())
     }

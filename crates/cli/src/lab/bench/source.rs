@@ -1,8 +1,8 @@
 //! The load generator, which sends records round-robin to all partitions.
 //!
-//! Without a rate, each client sends as fast as its buffer drains. With a rate, each record has a
-//! scheduled send time from which its latency is measured. A stall in the cluster therefore shows
-//! up in the results instead of reducing the load (no coordinated omission).
+//! Without a target rate, each client sends as fast as its buffer drains. With a target rate, each
+//! record has a scheduled send time, and its latency is measured from that time. If the cluster
+//! stalls and delays the sends, the delay therefore counts as latency (no coordinated omission).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -203,8 +203,9 @@ impl<C: Workload> Source<C> {
         Ok(self.workload)
     }
 
-    /// Builds a record. All clients send at the same instants, so each starts its round-robin at a
-    /// different partition to spread the load.
+    /// Builds record `number`, and returns it with the size of its value. Records go to the
+    /// partitions round-robin. Each client starts at a different partition, because all clients
+    /// send at the same instants and would otherwise hit the same partition together.
     fn record(&mut self, number: u64) -> (Record, u64) {
         let Topic { name, partitions } = &self.plan.topic;
         let partition = (number + u64::from(self.number)) % u64::from(*partitions);

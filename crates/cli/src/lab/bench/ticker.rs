@@ -30,7 +30,7 @@ impl Ticker {
         Ok(Self(ticker))
     }
 
-    /// Completes with the tick at `due`, or the first one after it. Cancel safe.
+    /// Waits for the first tick at or after `due`. Cancel safe.
     pub(super) async fn until(&mut self, due: Instant) {
         // This cannot fail, because the ticker thread runs while a receiver exists.
         let _ = self.0.wait_for(|now| *now >= due).await;

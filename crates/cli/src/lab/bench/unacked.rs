@@ -17,8 +17,8 @@ pub(super) type Outcome<T> = (T, Result<RecordMetadata, ProduceError>);
 /// The records in flight, each with caller data of type `T`.
 pub(super) struct Unacked<T> {
     oldest: FuturesUnordered<BoxFuture<'static, (PartitionId, Outcome<T>)>>,
-    /// For each partition, its unacked records in send order, except for the oldest, which is in
-    /// `oldest`.
+    /// Each partition's unacked records in send order. A partition's oldest unacked record is kept
+    /// in the `oldest` field instead.
     behind: BTreeMap<PartitionId, VecDeque<(T, Delivery)>>,
 }
 

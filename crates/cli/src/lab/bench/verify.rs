@@ -13,8 +13,9 @@ use crate::terminal::{Failure, chain};
 /// How long to wait for the next batch before failing.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The record count and checksum of one partition. The checksum is a sum of hashes of each record's
-/// offset and CRC-32C, so records can be added in any order.
+/// The record count and checksum of one partition. Each record's offset and CRC-32C are hashed
+/// together, and the checksum is the sum of those hashes. Records can therefore be added in any
+/// order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Sum {
     records: u64,
@@ -66,8 +67,8 @@ impl Sums {
     }
 }
 
-/// Reads the records from the offsets `starts` on and compares them with `written`. Returns a
-/// description of any difference.
+/// Reads each partition from its offset in `starts`, and compares the record counts and checksums
+/// with `written`. Returns a description of any difference.
 pub(super) async fn verify(
     client: &Client,
     topic: &Topic,

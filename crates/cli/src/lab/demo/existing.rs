@@ -46,7 +46,7 @@ pub(super) async fn run(globals: &Globals, args: &Args) -> Result<ExitCode, Fail
         Some(Ok(report)) if report.holds => Err(Failure::new(format!("the audit passed{left}"))),
         Some(Ok(_)) => Err(audit_failed(work_dir, &left)),
         Some(Err(failure)) => Err(failure.next_step(kept(work_dir) + &left)),
-        // The ack files of an interrupted run are useless, so they are not kept.
+        // Don't keep the files that list the acked records: they are useless after an interrupt.
         None => Err(Failure::new(format!("interrupted before the audit{left}"))),
     }
 }

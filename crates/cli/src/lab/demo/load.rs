@@ -152,9 +152,9 @@ impl Load {
     }
 }
 
-/// Returns the limit on unacked records per producer, which keeps at most an eighth of all records
-/// in flight. The demo kills a leader once half of the records are acked. Without the limit, a
-/// short run could have sent every record by then.
+/// Returns the limit on unacked records per producer. It ensures that at most an eighth of the
+/// run's records are in flight at once. Without it, a short run could send all its records before
+/// the demo kills a leader, which happens once half of them are acked.
 pub(super) fn in_flight_max(args: &Args) -> usize {
     let share = args.records / u64::from(args.producers) / 8;
     share.clamp(1, IN_FLIGHT_MAX) as usize
@@ -185,8 +185,9 @@ struct Sent {
     hash: u64,
     bytes: u64,
     invoked_us: u64,
-    /// The partition whose in-flight count includes this record. `None` if the partition was
-    /// unknown at send time, because no record with the same key had been acked yet.
+    /// The partition in whose statistics this record is counted as in flight. `None` if the
+    /// record's partition was unknown when it was sent. A key's partition is only learned from the
+    /// first ack for that key.
     counted: Option<PartitionId>,
 }
 
@@ -267,7 +268,8 @@ impl Source {
             completed_us: self.stats.now_us(),
         };
         self.stats.ack(sent.user, md.partition, sent.counted, sent.bytes);
-        // No fsync is needed: the file only has to survive broker crashes, not a machine crash.
+        // Don't fsync the file of acks. The demo only kills brokers, so the file does not have to
+        // survive a machine crash.
         self.acks.append(&ack).map_err(Error::acks)
     }
 }

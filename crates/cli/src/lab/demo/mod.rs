@@ -126,7 +126,8 @@ async fn run_local(globals: &Globals, args: &Args) -> Result<ExitCode, Failure> 
     let work_dir = WorkDir::new(args.dir.as_deref(), "tidelog-demo-");
     let work_dir = work_dir.map_err(|err| failed(err.into()))?;
     let mut interrupt = Interrupt::listen()?;
-    // An interrupt drops the cluster, which kills the brokers, and removes temporary data.
+    // On Ctrl-C, the scenario is dropped, which kills its brokers. The working directory is then
+    // deleted if it is temporary.
     let result = interrupt.race(scenario::run_scenario(args, work_dir.path())).await;
     let report = match result {
         Some(Ok(report)) => report,

@@ -25,9 +25,9 @@ pub struct Report {
     /// `--existing`.
     #[serde(flatten)]
     pub kill: Option<Kill>,
-    /// The longest time between two consecutive acks from the same partition, in milliseconds. If a
-    /// leader was killed, this covers only that leader's partition, from the last ack before the
-    /// kill. Otherwise it covers all partitions.
+    /// The longest time between two consecutive acks from the same partition, in milliseconds. If
+    /// the demo killed a leader, only that leader's partition is measured, starting at its last ack
+    /// before the kill. Otherwise all partitions are measured.
     pub gap_ms_max: f64,
     /// Acked records per second, including the failover pause.
     pub records_per_s: f64,
@@ -40,7 +40,7 @@ pub struct Report {
     pub brokers: Vec<BrokerReport>,
     /// The seed used to generate the records.
     pub seed: u64,
-    /// The run's parameters, flattened into the JSON object, except for the broker count.
+    /// The run's parameters. All but the broker count appear as top-level fields in the JSON.
     #[serde(flatten)]
     pub shape: Shape,
 }

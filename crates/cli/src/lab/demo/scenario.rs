@@ -74,8 +74,8 @@ pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Erro
     Ok(Report { kill: Some(kill), brokers, ..Report::new(verdict, &stats, pause, seed, shape) })
 }
 
-/// Kills a partition's leader with SIGKILL once half of the records are acked and enough are in
-/// flight. Restarts the broker after a new leader is elected.
+/// Kills a partition's leader with SIGKILL, and restarts that broker after a new leader is elected.
+/// The kill waits until half of all records are acked and the partition has many records in flight.
 async fn kill_under_load(
     cluster: &mut LocalCluster,
     client: &Client,
@@ -85,8 +85,8 @@ async fn kill_under_load(
 ) -> Result<Kill, Error> {
     let stats = load.stats();
     let broker = wait_for_leader(client, VICTIM, |_| true).await?;
-    // A small run never has `IN_FLIGHT_AT_KILL` records in flight on one partition, so lower the
-    // threshold for killing the leader.
+    // The leader is killed only when its partition has this many records in flight. Lower the
+    // threshold for a small run, which would never reach `IN_FLIGHT_AT_KILL`.
     let in_flight_min = IN_FLIGHT_AT_KILL.min(records / 40);
     let mut last_update = Instant::now();
     stats

@@ -35,7 +35,8 @@ struct Partition {
     in_flight: AtomicI64,
     acked: AtomicU64,
     last_ack_us: AtomicU64,
-    /// The longest gap between consecutive acks that ended after `watched_us`.
+    /// The longest gap between consecutive acks, in microseconds. Gaps that ended before the time
+    /// in `watched_us` don't count.
     gap_us_max: AtomicU64,
     /// When the measurement of gaps between acks started, or zero if it has not.
     watched_us: AtomicU64,

@@ -10,7 +10,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::report::BrokerReport;
 use crate::lab::local::{Broker, LocalCluster, Scraper};
 
-/// The scrape interval. Syncs between the last scrape and a kill are not counted.
+/// How often the brokers' metrics are fetched. If a broker is killed, the fsyncs that it made since
+/// the last fetch are not counted.
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A background task that periodically scrapes the fsync counters of every broker.
@@ -65,9 +66,9 @@ async fn watch(scrapers: Vec<Scraper>, stop: Arc<Notify>) -> Vec<Count> {
 }
 
 impl Count {
-    /// Records the latest values of a broker's fsync counters. If the number of calls decreased,
-    /// the broker has restarted, so the previous values are added to the totals of its earlier
-    /// runs.
+    /// Records the latest values of a broker's fsync counters. A lower call count than before means
+    /// that the broker restarted and its counters were reset. The values from before the restart
+    /// are then added to a running total.
     fn see(&mut self, sample: (u64, u64)) {
         if sample.0 < self.current.0 {
             self.ended.0 += self.current.0;

@@ -168,7 +168,8 @@ impl Broker {
         let (first, rest) = self.program.split_first().expect("the command includes the binary");
         let mut command = Command::new(first);
         command.args(rest).arg("server").arg("-c").arg(&self.config).arg("--exit-with-parent");
-        // Keep the caller's TIDELOG_ variables from configuring the broker, except for logging.
+        // Don't let the broker inherit this process's `TIDELOG_*` environment variables, which
+        // would change its configuration. Only the logging variables are passed on.
         let ours = |name: &str| name.starts_with("TIDELOG_") && !name.starts_with("TIDELOG_LOG");
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(ours)) {
             command.env_remove(name);
@@ -280,8 +281,8 @@ impl Broker {
         self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
 
-    /// Whether the broker was started and has not been stopped or reaped since. It may have
-    /// crashed.
+    /// Whether the broker was started and its exit has not been observed since. This can still be
+    /// true after the process has crashed.
     #[must_use]
     pub fn was_started(&self) -> bool {
         self.process.is_some()

@@ -149,8 +149,8 @@ impl KafkaPorts {
     }
 }
 
-/// Fails if a port is in use. The process on it could receive the new brokers' requests or form a
-/// cluster with them.
+/// Fails if one of the brokers' ports is in use. The process that listens there could receive
+/// requests meant for the new brokers, or even form a cluster with them.
 fn reject_taken_ports(ports: &[BrokerPorts]) -> Result<(), Failure> {
     for address in ports.iter().flat_map(BrokerPorts::addresses) {
         if let Err(error) = listen_once(address) {

@@ -10,10 +10,12 @@ const EXIT_ORPHANED: i32 = 3;
 
 /// Exits this process as soon as its standard input closes.
 ///
-/// This implements `server --exit-with-parent`. Standard input is a pipe whose other end the parent
-/// holds but never writes to. The kernel closes that end when the parent exits, even on SIGKILL. A
-/// frozen parent keeps its brokers alive. `PR_SET_PDEATHSIG` is not used because it is Linux-only
-/// and fires when the *thread* that started the child exits.
+/// This implements `server --exit-with-parent`. Standard input is a pipe from the parent process,
+/// which never writes to it. The kernel closes the pipe when the parent exits, even on SIGKILL. If
+/// the parent is only suspended, the pipe stays open and the broker keeps running.
+///
+/// The alternative, `PR_SET_PDEATHSIG`, works only on Linux. It also fires too early: when the
+/// *thread* that started the child exits, rather than the whole parent process.
 pub fn parent_watch() {
     let watch = || {
         let mut input = std::io::stdin().lock();

@@ -8,9 +8,10 @@ use std::time::SystemTime;
 
 use super::Error;
 
-/// The range of ports to search. It lies below the ephemeral ports (from 32768 on Linux, 49152
-/// elsewhere). Otherwise an outgoing connection could take a stopped broker's port, or connect to
-/// itself.
+/// The range of ports to search. It lies below the ephemeral ports that the OS assigns to outgoing
+/// connections (from 32768 on Linux, 49152 elsewhere). Otherwise the OS could assign a stopped
+/// broker's port to such a connection. The broker could then not restart, and a client that dials
+/// the broker could end up connected to itself.
 const FROM: u16 = 10_000;
 const TO: u16 = 32_000;
 

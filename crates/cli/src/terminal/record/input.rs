@@ -74,16 +74,17 @@ fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<&'de RawValue>,
 }
 
 impl Fields<'_> {
-    /// Returns the timestamp if it is a number and the record also has an `offset`, which shows
-    /// that a consumer tool printed it. Such a number is always in milliseconds, so its unit must
-    /// not be guessed from its digits.
+    /// Returns the numeric timestamp of a record that was printed by a consumer such as rpk or
+    /// kcat. Such records are recognized by their `offset` field. Their timestamps are always in
+    /// milliseconds, so the unit must not be guessed from the number of digits.
     fn consumed_ms(&self) -> Option<i64> {
         self.offset.and(self.timestamp)?.get().parse().ok()
     }
 
     fn value(&self) -> Result<Option<Bytes>, String> {
-        // A missing `value` is normally an error. But rpk (Redpanda's CLI) prints a tombstone that
-        // way, so accept it if the record has the other fields that rpk prints.
+        // A missing `value` is normally an error. But rpk (Redpanda's CLI) omits `value` when it
+        // prints a tombstone. So treat the record as a tombstone if it has the other fields that
+        // rpk prints.
         let from_rpk = || self.topic.and(self.partition).and(self.consumed_ms()).is_some();
         match self.value {
             Some(value) => bytes(value),

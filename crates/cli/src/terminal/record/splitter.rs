@@ -1,7 +1,8 @@
 //! Finds the JSON records in a stream: one per line, pretty-printed, or in one array.
 //!
-//! The splitter only counts brackets. It hands anything malformed to the parser as early as it can,
-//! so that the error names the right line and an interactive user gets it at once.
+//! The splitter finds the end of a record by counting brackets, and leaves validation to the JSON
+//! parser. When it sees malformed input, it passes the record to the parser immediately. The error
+//! then names the right line, and an interactive user sees it at once.
 
 use super::LINE_BYTES_MAX;
 
@@ -21,8 +22,8 @@ pub(crate) struct Splitter {
     strings: Strings,
     /// The last byte of the unfinished record, ignoring whitespace.
     last: u8,
-    /// If the records are enclosed in a JSON array that is not closed yet, the line number of its
-    /// `[`.
+    /// The line number of the `[` that opened an array of records, or `None` if no such array is
+    /// open.
     array: Option<u64>,
 }
 

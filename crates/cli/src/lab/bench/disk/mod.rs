@@ -1,12 +1,13 @@
 //! `tidelog bench disk`: measures durable write throughput without a broker.
 //!
 //! Three processes write the same random data concurrently, like three replicas sharing a disk, and
-//! call `fdatasync` after every write. Each file is written by its own thread. The reported
-//! throughput is per process, which is an upper bound on the produce throughput of such a cluster.
+//! call `fdatasync` after every write. Each file is written by its own thread. The benchmark
+//! reports the throughput of one process. That is an upper bound on the produce throughput of three
+//! brokers that share this disk.
 //!
 //! For each combination of write size and file count, the processes first append to new files and
-//! then overwrite them. Overwriting models a broker that reuses old segment files, which need no
-//! block allocation or size update.
+//! then overwrite them. Overwriting models a broker that reuses old segment files: the file system
+//! then doesn't have to allocate blocks or update the file size.
 
 mod writer;
 mod writers;
@@ -87,8 +88,8 @@ pub(crate) async fn run(globals: &Globals, args: DiskArgs) -> Result<ExitCode, F
     let work_dir = tempfile::Builder::new().prefix("tidelog-disk-").tempdir_in(&dir);
     let work_dir = work_dir.map_err(|err| failed(&err))?;
     let mut interrupt = Interrupt::listen()?;
-    // On Ctrl-C, `race` drops the measurement, which kills the writer processes before `work_dir`
-    // is removed.
+    // On Ctrl-C, `race` drops the `measure` future, which kills the writer processes. So they are
+    // gone before `work_dir` is removed.
     let rows =
         interrupt.race(measure(work_dir.path(), args.mib)).await.ok_or_else(interrupted)??;
     work_dir.close().map_err(|err| failed(&err))?;

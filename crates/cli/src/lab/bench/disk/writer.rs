@@ -1,8 +1,8 @@
 //! The writer process: a hidden command that [`super::writers`] starts.
 //!
-//! It prints `ready`, then writes its files and prints `done` for each line on stdin. The first
-//! pass creates the files, and later passes overwrite them. When stdin closes, it removes its files
-//! and exits.
+//! The process prints `ready` at startup. Each time a line arrives on stdin, it writes all its
+//! files and prints `done`. The first pass creates the files, and later passes overwrite them. When
+//! stdin closes, the process removes its files and exits.
 
 use std::fs::OpenOptions;
 use std::io::{self, BufRead, Write};

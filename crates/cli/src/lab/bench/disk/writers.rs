@@ -41,7 +41,7 @@ impl Writers {
         for writer in &mut self.0 {
             writer.input = None;
         }
-        // An empty line means that stdout was closed, so the process has exited.
+        // Wait for each process to exit. Its stdout then closes, which reads as an empty line.
         self.expect_line("").await
     }
 

@@ -32,7 +32,8 @@ impl AckTimes {
         self.acks().len()
     }
 
-    /// Returns [`longest_pause_us`] in milliseconds.
+    /// Returns the longest gap between consecutive acks, in milliseconds. Only gaps that overlap
+    /// `from_us..until_us` count (see [`longest_pause_us`]).
     pub(super) fn longest_pause_ms(&self, from_us: u64, until_us: u64) -> f64 {
         let mut acks = self.acks();
         // Concurrent clients may have recorded their acks out of order.

@@ -1,4 +1,5 @@
-//! Generates identifiable records and audits them at the end of the run.
+//! Generates records that each carry a unique id. At the end of the run, checks that every acked
+//! record was stored exactly once.
 
 use std::sync::Arc;
 

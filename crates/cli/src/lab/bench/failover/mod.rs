@@ -1,10 +1,12 @@
 //! `tidelog bench failover`: measures how long a partition is unavailable when its leader fails.
 //!
 //! The benchmark starts a local cluster and produces at a fixed rate. Each round kills or freezes
-//! the leader of partition 0 and measures the longest gap between that partition's acks. The
-//! resolution is the interval between its records: 8 ms at 1000 records/s and 8 partitions. The
-//! broker is then brought back, and the next round starts once all replicas are in sync. A final
-//! audit checks that every acked record is stored exactly once.
+//! the leader of partition 0, and measures the longest gap between that partition's acks. The
+//! broker is then restarted or resumed, and the next round starts once all replicas are in sync. A
+//! final audit checks that every acked record is stored exactly once.
+//!
+//! The measurement is only as precise as the interval between two records of partition 0. That
+//! interval is 8 ms at 1000 records/s and 8 partitions.
 
 mod ack_times;
 mod audited;
@@ -78,11 +80,12 @@ pub(crate) struct FailoverArgs {
 struct Round {
     broker: u32,
     new_leader: u32,
-    /// The longest gap between acks from the failure until the broker was restarted or resumed.
+    /// The longest gap between partition 0's acks while the old leader was dead or frozen.
     pause_ms: f64,
-    /// The longest gap between acks from the restart until all replicas were in sync.
+    /// The longest gap between partition 0's acks while the old leader was catching up after its
+    /// return.
     return_pause_ms: f64,
-    /// The time from the restart until all replicas were in sync.
+    /// The time from restarting or resuming the old leader until all replicas were in sync.
     in_sync_ms: f64,
 }
 

@@ -1,9 +1,12 @@
 //! `tidelog bench partitions`: measures the cost of many idle partitions.
 //!
-//! The benchmark starts a local cluster and measures, in order: the time to create the topic; each
-//! broker's idle CPU and memory; disk space and open files per replica; the latency of the first
-//! write to an idle partition, which has stopped its Raft heartbeats; and the recovery time when a
-//! broker is killed and restarted.
+//! The benchmark starts a local cluster and measures, in order:
+//!
+//! - the time to create the topic;
+//! - each broker's CPU and memory usage while idle;
+//! - the disk space and open files per replica;
+//! - the latency of the first write to an idle partition, which has stopped its Raft heartbeats;
+//! - the recovery time when a broker is killed and restarted.
 
 mod scenario;
 mod usage;

@@ -134,8 +134,8 @@ struct Lost {
     in_sync_ms: f64,
 }
 
-/// Kills the leader of the first partition, and restarts it once all its partitions have failed
-/// over.
+/// Kills the broker that leads the first partition. Restarts that broker once every partition that
+/// it led has a new leader.
 async fn lose_broker(
     globals: &Globals,
     cluster: &mut LocalCluster,

@@ -1,5 +1,5 @@
-//! A control workload that writes directly to the brokers' disk. It shows how much latency comes
-//! from disk contention alone, which no broker can prevent.
+//! A baseline workload that writes directly to the brokers' disk, bypassing the brokers. It shows
+//! how much produce latency comes from disk contention alone, which no broker can prevent.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -20,14 +20,14 @@ use super::super::topic::REPLICAS;
 /// produces to one partition as fast as possible.
 const WRITE_BYTES: u32 = 512 * 1024;
 
-/// Appends to and syncs one plain file per replica. It writes as many bytes as the hot-partition
-/// workload did, but without going through a broker.
+/// Imitates the disk writes of the hot-partition workload, which floods one partition with records.
+/// It appends the same number of bytes to plain files, one per replica, and syncs them.
 #[derive(Clone)]
 pub(super) struct Bystander {
     /// The directory for the files. The files are not deleted during the benchmark, because freeing
     /// their blocks could stall the disk during the next measurement.
     dir: PathBuf,
-    /// The bytes that the hot-partition workload has written in all rounds so far.
+    /// The bytes written so far, over all rounds, by the workload that floods one partition.
     hot: Arc<Counter>,
     turn: Duration,
     payloads: Payloads,
@@ -38,9 +38,9 @@ impl Bystander {
         Self { dir: dir.to_owned(), hot, turn, payloads: Payloads::random(WRITE_BYTES) }
     }
 
-    /// Writes as many bytes as the hot-partition workload has written, spread evenly over one
-    /// measurement, and then waits forever. Adds the bytes written per file to `written`. Returns
-    /// only on error.
+    /// Writes until `written`, the bytes written per file, has caught up with the bytes that the
+    /// hot-partition workload wrote. The writes are spread evenly over the duration of one
+    /// measurement. After the last write this waits forever, so it returns only on error.
     pub(super) async fn write(&self, written: &Counter) -> io::Result<()> {
         let remaining = self.hot.bytes().saturating_sub(written.bytes());
         let writes = u32::try_from(remaining / u64::from(WRITE_BYTES)).unwrap_or(u32::MAX).max(1);

@@ -1,4 +1,5 @@
-//! The competing workloads of the pressure benchmark.
+//! The workloads that `bench pressure` runs alongside a light produce load, to measure how much
+//! they slow it down.
 
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -54,8 +55,8 @@ enum Kind {
     ColdReads(Stored),
     /// A producer that writes to one partition of another topic as fast as possible.
     HotPartition(Topic),
-    /// A baseline for `HotPartition`: writes the same number of bytes directly to the disk, without
-    /// a broker.
+    /// Writes as many bytes as `HotPartition`, but directly to the disk. Comparing the two shows
+    /// how much latency comes from disk contention rather than from the broker.
     Bystander(Bystander),
 }
 
@@ -223,8 +224,8 @@ impl Pressure {
     }
 }
 
-/// Evicts only this replica's files from the page cache. Evicting other files would force the
-/// brokers to reread segments that they are writing to.
+/// Evicts the files in the directory `replica` from the OS page cache. Other files stay cached, so
+/// that the brokers don't have to reread the segments that they are writing to.
 fn evict_from_cache(replica: &Path) -> io::Result<()> {
     for entry in fs::read_dir(replica)? {
         let file = File::open(entry?.path());

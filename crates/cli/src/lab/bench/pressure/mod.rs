@@ -1,9 +1,10 @@
 //! `tidelog bench pressure`: measures how competing workloads affect a light produce load.
 //!
-//! The benchmark starts a local cluster and produces a light, fixed-rate foreground load to its own
-//! topic. Each round runs that load alone and then alongside each competing workload. Interleaving
-//! them spreads any drift in the machine's performance over all results. The brokers and clients
-//! share one machine, so they also compete for its CPU.
+//! The benchmark starts a local cluster and measures the ack latency of a light, fixed-rate produce
+//! load on its own topic. Each round runs that load alone, and then alongside each competing
+//! workload in turn. Because every round runs all workloads, a drift in the machine's performance
+//! affects them all alike. The brokers and clients share one machine, so they also compete for its
+//! CPU.
 
 mod bystander;
 mod competitor;
@@ -106,7 +107,8 @@ struct Beside {
     pressure_mb_per_s: f64,
     #[serde(flatten)]
     latency: Percentiles,
-    /// The median of the per-round p99 latencies. Unlike `p99_ms`, it is robust to a single stall.
+    /// The median of the p99 latencies of the individual rounds. Unlike the overall `p99_ms`, it is
+    /// not skewed by a stall in one round.
     round_p99_ms: f64,
     /// `round_p99_ms` divided by the same figure without a competing workload.
     p99_ratio: f64,
