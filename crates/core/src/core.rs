@@ -34,8 +34,8 @@ pub struct Core {
     /// The Raft service for other brokers. It serves only the handshake until this broker's Raft
     /// node has started, and all Raft traffic after that.
     pub(crate) raft: watch::Sender<RaftServer>,
-    /// The Raft node. It runs before the broker is [`Phase::Running`], and must be stopped even if
-    /// the broker never gets there.
+    /// The Raft node. It starts before the broker reaches [`Phase::Running`], so it must be stopped
+    /// even if startup never completes.
     pub(crate) node: OnceLock<Node>,
     pub(crate) counters: Counters,
     kafka_counters: KafkaCounters,

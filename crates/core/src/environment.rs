@@ -96,8 +96,9 @@ impl Environment {
 /// The file in which Linux exposes a unique id for the current boot. See `random(4)`.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Returns the id of the current boot. If the system has none, the id is random, so every broker
-/// start is treated as following a power loss.
+/// Returns the id of the machine's current boot. When the id changes between two starts, the broker
+/// assumes a power loss. If the system has no boot id, returns a random one, so the broker assumes
+/// a power loss at every start.
 fn boot(random: u64) -> String {
     let id = std::fs::read_to_string(BOOT_ID).ok();
     let id = id.map(|id| id.trim().to_owned()).filter(|id| !id.is_empty());
@@ -126,8 +127,8 @@ pub trait LogFilter: Send + Sync + fmt::Debug + 'static {
     fn set(&self, filter: &str) -> Result<String, String>;
 }
 
-/// Creates `dir` and its ancestors, and syncs their parents. If a power loss dropped the data
-/// directory's own entry, all data in it would be lost, even if synced.
+/// Creates `dir` and its ancestors, and syncs the parent of each new directory. Otherwise a power
+/// loss could remove the data directory itself, along with all the synced data in it.
 pub(crate) fn create_dir_all(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     match create_dir(disk, dir) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => {

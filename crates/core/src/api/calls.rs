@@ -127,8 +127,8 @@ calls! {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Class {
     Admin,
-    /// Checksum verifications of a replica. One can take days, so they do not count against the
-    /// limit of admin calls.
+    /// Calls that verify the checksums of a replica. Such a call can take days, so it does not
+    /// count against the limit of admin calls.
     Scrub,
     Group,
     Subscription,

@@ -51,10 +51,10 @@ pub struct Reader {
     view: Watermarks,
     next: Offset,
     until: Option<Offset>,
-    /// Delays reads from disk, so that they yield to foreground writes.
+    /// Delays this reader's disk reads, so that they do not slow down producers' writes.
     pause: ReadPause,
-    /// Whether the reader serves only one request. If so, the state of its disk read throttle
-    /// (`pause`) is stored in the replica, so that the next request's reader continues it.
+    /// Whether the reader serves only one request. Such a reader saves its disk read throttle
+    /// (`pause`) in the replica, so that the throttle also applies to the next request.
     is_short_lived: bool,
     /// If the last read was throttled, the time at which reading is allowed again.
     held_until: Option<Instant>,
@@ -100,12 +100,14 @@ impl Session {
         .boxed()
     }
 
-    /// Opens a reader for one poll of a consumer that keeps its own position. The leader confirms
-    /// its leadership with a quorum only before it reports an offset as out of range, so polling
-    /// does not restart the Raft heartbeats of an idle partition.
+    /// Opens a reader for a single fetch request from a consumer that tracks its own offset.
+    /// Normally this does not confirm the leadership with a quorum, because that would restart the
+    /// Raft heartbeats of an idle partition. It does so only before it reports `offset` as out of
+    /// range.
     ///
     /// # Errors
-    /// As for [`Session::reader`], and if this broker does not lead in exactly `leader_epoch`.
+    /// The same errors as [`Session::reader`]. Also fails if `leader_epoch` is set and is not the
+    /// current leader epoch.
     #[inline(never)]
     pub fn polling_reader<'a>(
         &'a self,
@@ -123,8 +125,8 @@ impl Session {
             let next = Offset::from_wire(offset).ok_or_else(negative)?;
             let mut view = partition.watermarks();
             if !(view.progress.log_start..=view.progress.high_watermark).contains(&next) {
-                // This path is rare. Box its futures, which would otherwise enlarge the future of
-                // every call.
+                // The offset is rarely out of range. Box the futures that handle this case, because
+                // they would otherwise enlarge the future of every call.
                 view = Box::pin(fresh_view(self, &cluster, &partition)).await?;
                 Box::pin(resolve(&partition, view, &Spec::Offset(offset))).await?;
             }
@@ -185,8 +187,8 @@ impl Reader {
         }
     }
 
-    /// Marks the reader as serving only one request. It takes over the state of the disk read
-    /// throttle from earlier requests to this replica, and passes it on to later ones.
+    /// Marks the reader as serving only one request. Such readers share the replica's disk read
+    /// throttle, so that throttling continues from one request to the next.
     pub(super) fn short_lived(self) -> Self {
         let pause = *self.replica.read_pause.borrow();
         Self { pause, is_short_lived: true, ..self }
@@ -242,9 +244,9 @@ impl Reader {
         self.read_between(bytes_min, bytes_max, usize::MAX).await
     }
 
-    /// Like [`Reader::read`] without a minimum, but never exceeds `bytes_max` or the fetch memory
-    /// budget, even if that means reading nothing. Use it to add to a response that already has a
-    /// batch, because the consumer then makes progress anyway.
+    /// Like [`Reader::read`] with no `bytes_min`, but never exceeds `bytes_max` or the fetch memory
+    /// budget, even if that means reading nothing. Use it only to add to a response that already
+    /// has a batch, so that the consumer still makes progress.
     ///
     /// # Errors
     /// As for [`Reader::read`].
@@ -357,9 +359,9 @@ impl Reader {
     }
 }
 
-/// Detects log truncation (as in KIP-320). The client read the record before `next` in leader epoch
-/// `epoch`. Fails if that epoch now ends earlier, because other records have replaced the ones that
-/// the client read.
+/// Detects log truncation, as in KIP-320. `epoch` is the leader epoch of the last record that the
+/// client read, the one before offset `next`. Fails if that epoch now ends before `next`, which
+/// means that records the client has read are no longer in the log.
 async fn check_history(partition: &Partition, next: Offset, epoch: i32) -> Result<(), Error> {
     let end = partition.term_end(Term(epoch as u64)).await.map_err(|err| read_error(&err))?;
     match end {

@@ -98,8 +98,8 @@ pub(super) fn serving_in_epoch(
     })
 }
 
-/// Finds the first record with the largest timestamp, by bisecting the range of timestamps. A search
-/// beyond the largest timestamp needs only the index.
+/// Finds the first record with the largest timestamp, by binary search over all possible
+/// timestamps. Probing a timestamp above the largest one is cheap, because it reads only the index.
 async fn find_newest(
     partition: &Partition,
     view: Watermarks,

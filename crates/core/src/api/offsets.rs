@@ -80,8 +80,9 @@ pub(super) async fn find_offset(
                 hinted = error.leader.map(|hint| hint.broker());
                 sleep(RETRY_DELAY).await;
             }
-            // Remove the leader hint from the error. It applies only to this internal lookup, and
-            // would make the client redirect its whole call to that broker.
+            // Remove the partition leader's address (the leader hint) from the error. This lookup
+            // is only one step of the client's call, and the hint would make the client send the
+            // whole call to that leader.
             found => return found.map_err(|error| error.with_leader(None)),
         }
     }

@@ -15,8 +15,8 @@ use crate::cluster::Cluster;
 use crate::limits;
 use crate::replicas::hosted::Replica;
 
-/// Returns the partition if this broker leads it, in a leader epoch at least as new as the
-/// client's.
+/// Returns the partition if this broker leads it. Fails if the client knows a newer leader epoch
+/// than this broker does.
 pub(super) fn serving(
     cluster: &Cluster,
     group: RaftGroupId,
@@ -42,8 +42,9 @@ pub(super) async fn fresh_view(
     let fresh = async {
         let confirmed = partition.linearize().await;
         confirmed.map_err(|err| propose_error(session, cluster, group, &err))?;
-        // Read the watermarks from the partition, not from openraft: consumers can see records
-        // before openraft learns that their log entry was applied.
+        // Read the watermarks from the partition, not from the Raft library (openraft). The library
+        // can be behind: consumers can see records before it learns that their log entry was
+        // applied.
         Ok(partition.watermarks())
     };
     let timed_out = |_| cluster.not_leader(group);

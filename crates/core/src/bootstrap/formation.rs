@@ -219,8 +219,8 @@ pub(crate) async fn others(
     answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect()
 }
 
-/// Fails if a peer reports that this broker was removed. A broker that was down at the time has no
-/// other way to find out.
+/// Fails if a peer reports that this broker was removed from the cluster. If this broker was down
+/// when it was removed, it has no other way to find out.
 pub(crate) fn check_not_removed(others: &[PeerIdentity]) -> Result<(), FormationError> {
     match others.iter().find(|other| other.removed) {
         None => Ok(()),
@@ -232,7 +232,7 @@ pub(crate) fn check_not_removed(others: &[PeerIdentity]) -> Result<(), Formation
     }
 }
 
-/// Fails if this broker does not support the cluster's feature level, because it could not read
+/// Fails if this broker does not support the cluster's feature level. Such a broker could not read
 /// what the other brokers write.
 pub(crate) fn check_feature_level<'a>(
     config: &Config,

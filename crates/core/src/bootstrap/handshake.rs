@@ -1,12 +1,12 @@
 //! This broker's side of the handshake, in which brokers exchange identities before Raft runs.
 //!
 //! A restarted broker does not report its cluster id until it has caught up with the metadata.
-//! Before that, its list of registered brokers may be incomplete, and a peer with a wiped disk
-//! would conclude that it may join.
+//! Before that, its list of registered brokers may be incomplete. A peer with a wiped disk could
+//! find itself missing from the list, and wrongly conclude that it may join as a new broker.
 //!
-//! The restarted broker does report its incarnation from the start. This number counts the data
-//! directories that its broker id has had. It shows peers that the broker has data, so they wait
-//! for the broker to catch up.
+//! The restarted broker does report its incarnation from the start. The incarnation is a number
+//! that increases whenever the broker rejoins with an empty data directory. Only a broker with data
+//! has one, so peers that see it wait for the broker to catch up.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
@@ -33,9 +33,10 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a caught-up broker checks that its metadata replica still has a leader.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How many consecutive checks only ask the local metadata replica whether it has a leader, before
-/// the broker confirms with a quorum. Confirming wakes the idle metadata Raft group on all brokers,
-/// but it detects a leader that is isolated together with this broker.
+/// How many cheap checks for a metadata leader run between two checks with a quorum. A cheap check
+/// only asks the local metadata replica, so it cannot tell if that leader and this broker are both
+/// cut off from the majority. A check with a quorum can, but it wakes the idle metadata Raft group
+/// on all brokers.
 const LOCAL_CHECKS_MAX: u32 = 30;
 
 /// The delay between attempts to catch up with the cluster metadata.
@@ -125,9 +126,9 @@ impl Handshake {
 
     fn introduction(&self) -> PeerIdentity {
         let phase = self.phase.read_locked();
-        // List only the brokers that have registered an address. The metadata contains all initial
-        // brokers from the start, so only an address proves that a broker has run. Such a broker
-        // has lost its data if it now starts with an empty directory.
+        // Peers use this list to detect that their disk was wiped: a broker that has run before
+        // must not have an empty data directory. The metadata contains all initial brokers, even
+        // those that have never run, so list only brokers that have registered an address.
         let registered = |machine: &Machine| {
             let brokers = machine.brokers().filter(|broker| !broker.addresses.is_empty());
             brokers.map(|broker| broker.id).collect()
@@ -142,8 +143,9 @@ impl Handshake {
             known_brokers: machine.as_ref().map(|it| registered(it)).unwrap_or_default(),
             removed: false,
             levels: self.levels,
-            // Report the cluster's feature level only after catching up. An outdated, lower level
-            // would make a newer broker that has dropped support for that level refuse to start.
+            // Report the cluster's feature level only after catching up. Before that, the level may
+            // be outdated and too low. A newer broker that no longer supports the low level would
+            // then refuse to start.
             feature_level: machine
                 .as_ref()
                 .filter(|it| phase.caught_up && it.cluster().is_some())
@@ -171,8 +173,8 @@ impl Handshake {
     }
 }
 
-/// Catches up with the metadata, lets the handshake report the cluster id, and keeps checking that
-/// the broker is still in contact with its cluster.
+/// Catches up with the metadata, after which handshake responses include the cluster id. Then keeps
+/// checking that this broker is still in contact with its cluster.
 ///
 /// # Errors
 /// When the cluster is at an unsupported feature level, or has removed this broker. A removed

@@ -235,9 +235,9 @@ pub(crate) fn joining(disk: &dyn Disk, data: &Path, fresh: u128) -> Result<u128,
     Ok(fresh)
 }
 
-/// Deletes the join token once the broker has an id. If the token outlived the broker's other data,
-/// the broker could rejoin under the same identity without its Raft votes, and vote twice in a
-/// term.
+/// Deletes the token that identified this broker's join request, once the broker has an id. If the
+/// broker later lost its data but kept the token, the cluster would give it the same identity
+/// again. Having forgotten its Raft votes, it could then vote twice in a term.
 ///
 /// # Errors
 /// The disk failed.

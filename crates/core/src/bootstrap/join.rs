@@ -136,8 +136,8 @@ pub(crate) async fn ask(config: &Config, env: &Environment, handshake: &Handshak
     join_all(requests).await
 }
 
-/// Returns the seeds' cluster id, once a seed reports both the id and the cluster's feature level.
-/// Joining before the level is known could admit a broker that does not support it.
+/// Returns the seeds' cluster id, or `None` until a seed reports both the id and the cluster's
+/// feature level. This broker must check that it supports the level before it joins.
 fn decide(config: &Config, answers: &Responses) -> Result<Option<String>, String> {
     let me: BrokerId = config.broker();
     let answered = || answers.iter().filter_map(|(at, answer)| Some((at, answer.as_ref().ok()?)));

@@ -22,8 +22,9 @@ use crate::network::Endpoint;
 /// The delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How long to wait for all initial brokers' feature levels. After that the cluster forms at the
-/// lowest level, because a level can be raised later but never lowered.
+/// How long to wait for all initial brokers to report the feature levels that they support. After
+/// that, the cluster forms at the lowest level, because a level can be raised later but never
+/// lowered.
 const FEATURE_LEVELS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout of one attempt to register this broker or to form the cluster.
@@ -60,8 +61,8 @@ impl Advertised {
 /// Keeps this broker's registration and its peers' addresses up to date until the broker stops.
 ///
 /// # Errors
-/// When the cluster rejects this broker: its id has since rejoined with a newer data directory, or
-/// it does not support the cluster's feature level.
+/// When the cluster rejects this broker. Either a broker with the same id has since joined with a
+/// newer data directory, or this broker does not support the cluster's feature level.
 pub(crate) async fn follow(
     cluster: Arc<Cluster>,
     config: Config,
@@ -161,8 +162,8 @@ async fn form(
         return Ok(());
     }
     if formation::initial_feature_level(config, handshake)?.is_none() {
-        // Repeat the handshakes to learn which feature levels the remaining initial brokers
-        // support. Those brokers may be down by now.
+        // Some initial brokers have not reported their feature levels yet, so send the handshakes
+        // again. This may not help, because those brokers may be down by now.
         formation::others(config, env, handshake).await;
     }
     let level = match formation::initial_feature_level(config, handshake)? {
@@ -174,7 +175,7 @@ async fn form(
             level
         }
     };
-    // The forming broker generated the cluster id. It is a UUID, so it parses like a topic id.
+    // The cluster id is a UUID, like a topic id, so reuse the parser of `TopicId`.
     let Ok(TopicId(id)) = cluster.id.parse() else { return Ok(()) };
     let spec = |one: &crate::config::InitialBroker| BrokerSpec {
         id: one.id,

@@ -158,9 +158,9 @@ async fn open_cluster(
         .map_err(RunError::Refused)?;
     handshake.follow(metadata.view());
     if config.seeds.is_empty() && metadata.raft_status().last.is_none() {
-        // The metadata log is empty, so this broker is in the same state as one that has just
-        // joined. Report the cluster id in handshakes without catching up first: the other brokers
-        // may need the id before they can join and form a quorum.
+        // The metadata log is empty, so the cluster may not have formed yet. Report the cluster id
+        // in handshakes without catching up first, like a broker that has just joined. The other
+        // brokers may need the id before they can join and form a quorum.
         handshake.join(identity);
     }
     let dir = config.data_dir.join(VIEW_DIR);
@@ -178,8 +178,9 @@ const REPAIR_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Opens the metadata Raft group. A corrupt log is repaired first, because the broker can do
 /// nothing without metadata.
 ///
-/// The repair fetches from the initial brokers or seeds in `first`, and from any broker that
-/// connects to this one. That includes the leader, which may have joined the cluster later.
+/// The repair copies the lost data from other brokers: the initial brokers or seeds in `first`, and
+/// any broker that connects to this one. The metadata leader connects to this broker, so it is a
+/// source even if it is not in `first`.
 async fn open_metadata(
     node: &Node,
     first: &[NodeId],

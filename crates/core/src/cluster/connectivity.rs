@@ -57,7 +57,8 @@ fn log_links(cluster: &Cluster, known: &mut BTreeSet<(BrokerId, BrokerId)>) {
     for (from, to) in current.difference(known) {
         warn!(%from, %to, "broker cannot connect to a peer that can connect to it");
     }
-    // The link may also have failed in the other direction, so don't claim that it works again.
+    // A link that no longer fails in just one direction may now fail in both, so the log message
+    // does not claim that it works again.
     for (from, to) in known.difference(&current) {
         info!(%from, %to, "connectivity between two brokers is no longer one-way: both directions now work, or both fail");
     }

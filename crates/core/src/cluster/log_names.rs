@@ -1,11 +1,13 @@
 //! Shows topic names instead of topic ids in the log.
 //!
-//! The Raft and storage layers know a partition only as `<topic id>-<partition>`, and put that into
-//! log fields and error messages. [`WithTopicNames`] rewrites it to `<topic>/<partition>` in each
-//! formatted line, which covers both log formats. Topic names never need escaping in either.
+//! The Raft and storage layers know a partition only as `<topic id>-<partition>`, and put that id
+//! into log fields and error messages. [`WithTopicNames`] rewrites the id to `<topic>/<partition>`
+//! in each formatted log line. This works for both text and JSON logs, because topic names never
+//! need escaping.
 //!
-//! The same text names a replica's directory, so it is left alone inside a path. So is a bare topic
-//! id: lines such as "opened a replica" exist to connect a name to its id.
+//! Two kinds of id stay unchanged. One is a partition id in a file path, where it names a replica's
+//! directory. The other is a topic id without a partition, which lines such as "opened a replica"
+//! show so that a reader can match the id to a name.
 
 use std::borrow::Cow;
 use std::io::{self, Write};

@@ -109,9 +109,9 @@ impl Cluster {
         if machine.cluster().is_none() {
             return Some("the cluster is forming".to_owned());
         }
-        // Wait until the metadata lists this broker's current software version. The previous
-        // version may have supported more feature levels, and the cluster must not finalize an
-        // upgrade to a level that this broker no longer supports.
+        // The broker is not ready until the metadata lists its current software version. Until
+        // then, the metadata lists the feature levels of the version that it ran before. After a
+        // downgrade, the cluster could be raised to a level that this broker no longer supports.
         let is_registered = |broker: &Broker| {
             !broker.addresses.is_empty() && broker.software.as_ref() == Some(&self.software)
         };
@@ -121,8 +121,8 @@ impl Cluster {
         if self.controller().is_none() {
             return Some("the metadata Raft group has no leader".to_owned());
         }
-        // Knowing a controller is not enough. Until this broker has caught up, it may only remember
-        // one from before its restart.
+        // Until this broker has caught up, the controller found above may only be the one that it
+        // remembers from before its restart.
         if !self.has_caught_up() {
             return Some("the broker has not caught up with the metadata yet".to_owned());
         }
@@ -144,8 +144,9 @@ impl Cluster {
         self.node.live().into_iter().map(|node| node.broker).collect()
     }
 
-    /// The brokers that this one considers dead, which should not get replicas of new partitions or
-    /// start their first election. A broker that has not been probed yet does not count as dead.
+    /// The brokers that this broker considers dead. They should not get replicas of new partitions,
+    /// or be chosen to start a new partition's first election. A broker that has not been probed
+    /// yet does not count as dead.
     pub(crate) fn dead_brokers(&self) -> Vec<BrokerId> {
         let liveness = self.node.liveness_changes();
         let liveness = liveness.borrow();
@@ -263,7 +264,7 @@ impl Cluster {
         let replica = self.hosted.find(group).ok_or_else(|| self.not_leader(group))?;
         if let ReplicaState::Quarantined(reason) = &replica.state {
             // The local replica is offline for repair. If another replica has become leader,
-            // redirecting the client is more useful than reporting that.
+            // redirect the client there instead of returning a `ReplicaQuarantined` error.
             let elsewhere = self.leader_hint(group);
             if elsewhere.is_some_and(|hint| hint.broker() != self.me.broker) {
                 return Err(self.not_leader(group));

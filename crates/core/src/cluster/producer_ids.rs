@@ -14,8 +14,8 @@ use crate::cluster::{Cluster, unexpected};
 /// The timeout for allocating a new block.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The number of low bits of a producer id, which come from the controller's counter. Each producer
-/// takes an id when it starts, and 1,000 starts a second would take 35 years to exhaust them.
+/// How many low bits of a producer id come from the controller's counter. Each producer takes an id
+/// when it starts, so at 1,000 starts a second the counter lasts 35 years.
 const BLOCK_BITS: u32 = 40;
 
 /// The total number of bits in a producer id. It is 53 because many JSON parsers store numbers as
@@ -30,8 +30,10 @@ pub(crate) struct ProducerIds(Mutex<Range<i64>>);
 impl ProducerIds {
     /// Returns a unique producer id.
     ///
-    /// After a restore from backup or an unsafe recovery, the controller can assign the same blocks
-    /// again. So the high bits of each block's ids are random, drawn from `entropy`.
+    /// After a restore from backup or an unsafe recovery, the controller can assign a block of ids
+    /// that was already used. To make a repeated id unlikely, each block gets random high bits from
+    /// `entropy`.
+    /// `entropy`.
     pub(crate) async fn take(
         &self,
         cluster: &Cluster,

@@ -65,8 +65,9 @@ impl Cluster {
         if self.machine_changes().wait_for(|machine| machine.cluster().is_some()).await.is_err() {
             return;
         }
-        // Don't call `catch_up`, which handles one attempt at a time. While there is no quorum,
-        // client calls that need it would have to wait behind these retries.
+        // Don't call `catch_up`, because it lets only one caller at a time contact the controller.
+        // While there is no quorum, client requests that call it would have to wait behind these
+        // retries.
         let attempt =
             |deadline| async move { self.reach(self.read_index(deadline).await?, deadline).await };
         while let Err(error) = attempt(Instant::now() + CATCH_UP_TIMEOUT).await {
@@ -95,8 +96,9 @@ impl Cluster {
 
     /// Waits until the entry at `index` is applied. Returns `false` if the replica has stopped.
     async fn applied(&self, index: LogIndex) -> bool {
-        // Use Raft's applied index. The published metadata skips no-op entries until the next real
-        // change, so its position differs between brokers.
+        // Wait on Raft's applied index, not on the index stored in the in-memory metadata. A no-op
+        // entry does not update that metadata, so its index may not reach `index` until the next
+        // real change.
         let at = |progress: &Progress| progress.applied.is_some_and(|at| at.index >= index);
         self.metadata.progress().wait_for(at).await.is_ok()
     }
@@ -128,8 +130,8 @@ impl Cluster {
             let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
             let problem = match timeout_at(until, self.send_to_controller(request)).await {
                 Ok(Ok(response)) => return Ok(response),
-                // Rejected commands arrive as responses. Any other failure can be retried, because
-                // every command is safe to propose twice.
+                // The request itself failed: a command that the controller rejects is returned as a
+                // response above. Retrying is safe, because every command may be proposed twice.
                 Ok(Err(problem)) => problem,
                 Err(_) => "timed out".to_owned(),
             };

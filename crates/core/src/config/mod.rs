@@ -97,8 +97,8 @@ pub struct LimitsConfig {
     pub in_flight_bytes_per_partition: ByteSize,
     /// The maximum produce rate of one partition in bytes per second, or zero for no limit.
     pub partition_rate_max: ByteSize,
-    /// The most bytes that a partition replicates at a time while other partitions receive small
-    /// writes. Zero disables this throttle.
+    /// The most bytes that a high-throughput partition may have in flight to its replicas while
+    /// other partitions receive small, latency-sensitive writes. Zero disables this throttle.
     pub bulk_write_bytes: ByteSize,
     /// The memory for batches that were read for consumers but not sent yet.
     pub fetch_bytes: ByteSize,
@@ -139,8 +139,8 @@ pub struct StorageConfig {
     pub read_threads: u32,
     /// The maximum rate of disk reads for consumers in bytes per second, or zero for no limit.
     pub read_rate_max: ByteSize,
-    /// The percentage of time that disk reads for consumers may take while the broker receives
-    /// small writes. 100 disables this throttle.
+    /// The percentage of time that consumers may spend reading from disk while the broker receives
+    /// small, latency-sensitive writes. 100 disables this throttle.
     pub read_percent: u32,
     /// The size of the in-memory cache of recent entries, across all partitions.
     pub tail_cache: ByteSize,

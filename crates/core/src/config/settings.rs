@@ -1,4 +1,4 @@
-//! A broker's whole configuration: [`Config`], and the sections that were added after it.
+//! A broker's whole configuration: [`Config`], and the sections that later releases added.
 
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
@@ -9,7 +9,8 @@ use super::{Config, ConfigError, HostPort, ListenerConfig, Span, check, load};
 
 /// Every key of `docs/config.md`. It dereferences to [`Config`].
 ///
-/// Programs build `Config` with struct literals, so it cannot get new fields. New sections go here.
+/// Programs build `Config` with struct literals, so a new field in `Config` would break them. Add
+/// new sections to `Settings` instead.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {

@@ -152,8 +152,8 @@ impl ByteOrder {
 
 /// Returns the byte order if the input is UTF-16. Appends the bytes that it reads to `head`.
 ///
-/// Binary data can start like UTF-16 by chance, so a two-byte line feed has to confirm the guess.
-/// If there is no such line feed, the input counts as UTF-16 only if it starts with a byte order
+/// Binary data can start like UTF-16 by chance, so this looks for a UTF-16 (two-byte) line feed as
+/// confirmation. If it finds none, the input counts as UTF-16 only if it starts with a byte order
 /// mark and does not end with a one-byte line feed.
 fn detect_utf16(input: &mut impl Read, head: &mut Vec<u8>) -> io::Result<Option<ByteOrder>> {
     let fits = |order: &ByteOrder| head.starts_with(order.bom()) || order.starts_ascii(head);

@@ -57,8 +57,8 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
 }
 
 /// Raises the group coordinators' replication factor to the default once there are enough brokers.
-/// The coordinators were created with the first consumer group, possibly on a single broker, and
-/// operators cannot reassign them.
+/// The coordinators are created when the first consumer group is, and the cluster may then have had
+/// a single broker. Operators cannot reassign them by hand.
 async fn widen_coordinators(
     cluster: &Cluster,
     live: &BTreeSet<BrokerId>,
@@ -87,8 +87,9 @@ fn declared_lost(cluster: &Cluster) -> BTreeSet<BrokerId> {
     out.iter().filter(is_known).map(|node| node.broker).collect()
 }
 
-/// Marks lost brokers as draining once enough other brokers can take their replicas. This records
-/// the loss in the metadata, because the next controller may not know about it.
+/// Marks the brokers that an operator declared lost as draining, once enough other brokers can take
+/// their replicas. The mark is stored in the metadata, so it also reaches a later controller that
+/// never heard of the loss.
 async fn mark_draining(cluster: &Cluster, declared_lost: &BTreeSet<BrokerId>) {
     for broker in declared_lost.iter().copied() {
         let machine = cluster.machine();
@@ -120,8 +121,8 @@ async fn drain(cluster: &Cluster, live: &BTreeSet<BrokerId>, lost: &BTreeSet<Bro
     move_some(cluster, live, lost, "drain brokers", evacuate).await;
 }
 
-/// Proposes the moves that `plan` returns, up to the limit of concurrent moves. `plan` receives the
-/// brokers to empty.
+/// Proposes the partition moves that `plan` returns, up to the limit of concurrent moves. `plan` is
+/// given the set of brokers whose replicas must move away.
 async fn move_some(
     cluster: &Cluster,
     live: &BTreeSet<BrokerId>,
@@ -164,10 +165,12 @@ fn has_work(cluster: &Cluster, lost: &BTreeSet<BrokerId>, live: &BTreeSet<Broker
     !from.is_empty() && machine.live_partitions().any(|(_, partition)| is_due(partition))
 }
 
-/// Whether a partition may be reassigned. A partition without a quorum cannot move, and its brokers
-/// may return with their data intact, which would make the copy pointless. Such a partition is
-/// still reassigned if one of its brokers is in `draining`: those that are being drained or were
-/// declared lost.
+/// Whether a partition may be reassigned. `draining` holds the brokers that are being drained or
+/// were declared lost.
+///
+/// A partition without a quorum is normally left alone. It cannot move, and its brokers may return
+/// with their data intact, which would make the move pointless. It is reassigned anyway if one of
+/// its brokers is in `draining`.
 fn may_leave(
     partition: &Partition,
     draining: &BTreeSet<BrokerId>,
@@ -177,9 +180,11 @@ fn may_leave(
         || partition.replicas.iter().any(|id| draining.contains(id))
 }
 
-/// Whether a partition counts against the limit of concurrent moves. It does not count if it is
-/// assigned to one of the brokers being emptied (`from`), because it will be reassigned. Nor does
-/// it count if it is stuck because its current or target replicas have no live majority.
+/// Whether a partition has a move in progress that counts against the limit of concurrent moves.
+/// Two kinds of move do not count:
+/// - The target includes a broker that is being emptied (`from`), so the partition will be
+///   reassigned again.
+/// - The move is stuck, because the current or the target replicas have no live majority.
 fn is_moving(
     machine: &Machine,
     partition: &Partition,

@@ -110,9 +110,10 @@ fn candidates(cluster: &Cluster, machine: &Machine) -> Vec<Candidate> {
 
 /// Computes the target membership from the current `voters`.
 ///
-/// A voter stays a voter, even if it is down, unless it has left the cluster or there are too many.
-/// Only live brokers are promoted, and only up to an odd number of voters. A draining broker votes
-/// only if fewer than three others can, or in place of a voter that is down.
+/// A voter stays a voter, even if it is down, unless it has left the cluster or there are too many
+/// voters. Only live brokers are promoted, and only so many that the number of voters is odd. A
+/// draining broker remains a voter only if fewer than three other brokers can vote, or in place of
+/// a voter that is down.
 fn target(brokers: &[Candidate], voters: &BTreeSet<NodeId>) -> Target {
     let votes = |one: &&Candidate| voters.contains(&one.node);
     let (mut kept, others): (Vec<&Candidate>, Vec<&Candidate>) = brokers.iter().partition(votes);
@@ -146,8 +147,8 @@ fn target(brokers: &[Candidate], voters: &BTreeSet<NodeId>) -> Target {
     Target { voters, learners }
 }
 
-/// The index of the broker in `fresh` whose rack has the fewest voters. A broker without a rack
-/// counts as its own rack.
+/// Picks the next broker to promote to voter, and returns its index in `fresh`. It picks from the
+/// rack that has the fewest voters in `chosen`. A broker without a rack counts as its own rack.
 fn next_by_rack(chosen: &[&Candidate], fresh: &[&Candidate]) -> usize {
     let mut used: BTreeMap<&str, usize> = BTreeMap::new();
     for rack in chosen.iter().filter_map(|one| one.rack.as_deref()) {

@@ -67,18 +67,21 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
     }
 }
 
-/// The metadata and coordinator state as of the last time that the coordinator's subscriptions were
-/// matched against the existing topics.
+/// The state of the metadata and of the coordinator when the groups' subscriptions were last
+/// matched against the existing topics. If neither has changed since, the matching is skipped.
 #[derive(Clone)]
 struct Resolved {
     machine: Arc<Machine>,
-    /// The coordinator's change counter. A member that joined since may have added topics.
+    /// Counts changes to the coordinator's state. If the count has changed, a member may have
+    /// joined and subscribed to more topics.
     changes: u64,
 }
 
-/// Expires members and updates the topics of one coordinator's consumer groups. `seen` is the
-/// result of the previous check. Returns the state that the groups are now up to date with, or
-/// `None` if the next check must match their subscriptions against the metadata again.
+/// Runs the periodic check of one coordinator's consumer groups: expires members, and matches the
+/// groups' subscriptions against the existing topics.
+///
+/// Returns the state that the matching was based on, which the next check receives as `seen`.
+/// Returns `None` if the next check must repeat the matching even if nothing has changed.
 async fn check_groups(
     core: &Core,
     led: &LocalCoordinator,

@@ -132,8 +132,8 @@ pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
     }
 }
 
-/// Caches the append time of each group's next record per partition, so that it is looked up only
-/// once.
+/// For each group and partition, caches the offset and append time of the next record to consume,
+/// so that each append time is looked up only once.
 type AppendTimes = HashMap<(GroupName, RaftGroupId), (Offset, Timestamp)>;
 
 /// A consumer group's position in a partition for which it has committed an offset.

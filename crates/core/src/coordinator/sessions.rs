@@ -28,9 +28,9 @@ struct Session {
     /// without a recorded heartbeat must have just joined.
     checked: bool,
     heartbeats: BTreeMap<(GroupName, MemberId), Instant>,
-    /// The members that must release revoked partitions. Each has the log timestamp of the
-    /// revocation, which identifies it, and the local time at which this leader first saw the
-    /// revocation.
+    /// The members that must release revoked partitions, each with two times. The first is the
+    /// revocation's timestamp in the coordinator's log, which identifies the revocation. The second
+    /// is when this leader first saw it, by the local clock.
     revoking: BTreeMap<(GroupName, MemberId), (Timestamp, Instant)>,
     kafka: KafkaMemory,
 }
@@ -129,10 +129,10 @@ impl Sessions {
 
     /// The time since the member's last heartbeat.
     ///
-    /// If no heartbeat is recorded, the time counts from when this broker became leader. For a
-    /// member that joined after that, it counts from the first time that this function is called
-    /// for the member. Such a member can lack a recorded heartbeat because `retain` discards one
-    /// that arrives before the join is applied.
+    /// If no heartbeat is recorded, the time counts from when this broker became leader. The
+    /// exception is a member that joined later: its time counts from the first call of this
+    /// function for that member. A new member can lack a recorded heartbeat because `retain`
+    /// discards heartbeats that arrive before the join is applied.
     pub(crate) fn silence(
         &self,
         coordinator: RaftGroupId,
@@ -147,9 +147,11 @@ impl Sessions {
     }
 
     /// How long this leader has been waiting for the member to release its revoked partitions.
-    /// `since` is the log timestamp at which the revocation began, and serves only to identify it.
-    /// The wait is measured on the local clock, because other brokers' clocks may be skewed and
-    /// members cannot release partitions while there is no leader.
+    ///
+    /// `since` is the revocation's timestamp in the coordinator's log. It only identifies the
+    /// revocation, and is not used to measure the wait. It may come from another broker's skewed
+    /// clock, and the wait must exclude time without a leader, when members cannot release
+    /// partitions.
     pub(crate) fn revoking(
         &self,
         coordinator: RaftGroupId,

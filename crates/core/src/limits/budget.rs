@@ -52,9 +52,9 @@ impl Budget {
         Reservation { budget: Arc::clone(self), bytes: 0 }
     }
 
-    /// Reserves `wanted` bytes, or fewer if the budget is low. Up to `least` bytes are always
-    /// granted so that every caller makes progress, which lets each caller exceed the budget by
-    /// `least`.
+    /// Reserves `wanted` bytes, or fewer if the budget is low. Up to `least` bytes are granted even
+    /// if the budget is exhausted, so that every caller makes progress. Each caller can therefore
+    /// exceed the budget by `least`.
     pub(crate) fn reserve_up_to(self: &Arc<Self>, wanted: usize, least: usize) -> Reservation {
         let left = self.max.saturating_sub(self.used());
         // Take at most a quarter of the free bytes, so that one caller cannot starve the next.

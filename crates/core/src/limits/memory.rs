@@ -104,8 +104,9 @@ pub fn connections_max(config: &Config, files: Option<u64>) -> usize {
     u64::from(config.limits.connections).min(half) as usize
 }
 
-/// How many log files are kept open if the process may open `files` files; `None` for no limit. The
-/// rest is reserved for client connections, other brokers, monitoring and the runtime.
+/// How many log files may be open at once, given the process's open file limit `files`. Returns
+/// `None` if there is no limit. The remaining file descriptors are reserved for client connections,
+/// other brokers, monitoring and the runtime.
 #[must_use]
 pub fn log_files_max(config: &Config, files: Option<u64>) -> Option<usize> {
     let allowed = files?;

@@ -37,7 +37,8 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
         // A leader that loses its quorum does not step down, but it stops serving. Count it as
         // leaderless.
         let serves = leads.filter(|now| now.ready);
-        // Without a quorum, a follower starts no new term and so keeps its dead leader.
+        // A follower that cannot reach a quorum starts no new term, so it still names its old
+        // leader. Count the replica as leaderless if that leader is dead.
         let is_dead = |leader: NodeId| dead.contains(&leader.broker);
         let has_no_leader = now.is_some_and(|now| now.leader.is_none_or(is_dead));
         leaderless += u64::from(has_no_leader || leads.is_some() && serves.is_none());

@@ -16,8 +16,8 @@ use crate::limits;
 /// The timeout for establishing a connection.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection attempt that takes longer than this must have been suspended (not polled), because
-/// otherwise `DIAL_TIMEOUT` would have ended it. Its result is outdated.
+/// A connection attempt that takes longer than this is outdated and is repeated. It can outlast
+/// `DIAL_TIMEOUT` only if its future was not polled for a while.
 const DIAL_STALE: Duration = Duration::from_secs(3);
 
 /// The keepalive interval, even for idle connections. Without pings, every call on a silently
@@ -31,8 +31,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// reaches its stream limit, so long polls must not share a connection with short calls.
 const LONG_POLL_CONNECTIONS: usize = 4;
 
-// The connections must have enough streams for the worst case: every allowed consumer group call,
-// and an equal number of fetches, long-polling the same broker.
+// The long-poll connections to one broker must have enough HTTP/2 streams for the worst case: the
+// maximum number of consumer group calls, plus as many fetches, all waiting on that broker.
 const _: () = assert!(
     LONG_POLL_CONNECTIONS * limits::INTERNAL_STREAMS_PER_CONNECTION_MAX as usize
         >= 2 * limits::GROUP_CALLS_MAX
@@ -104,9 +104,9 @@ impl Peers {
     }
 }
 
-/// Connects within [`DIAL_TIMEOUT`]. When a call is cancelled, tonic suspends its connection
-/// attempt and gives the result to the next call, however much later. Such a stale result says
-/// nothing about the peer, so this connects again.
+/// Connects within [`DIAL_TIMEOUT`], and connects again if the result is outdated. That can happen
+/// when a call is cancelled: tonic suspends the call's connection attempt, and resumes it for the
+/// next call, which may come much later.
 async fn connect_fresh<T, F: Future<Output = io::Result<T>>>(
     mut dial: impl FnMut() -> F,
 ) -> io::Result<T> {

@@ -40,7 +40,8 @@ macro_rules! rpcs {
 }
 
 rpcs! {
-    // On the wire, a stream of one request and one response is the same as a unary call.
+    // `Produce` is a streaming method, but it can be forwarded as a unary call. On the wire, a
+    // stream with one request and one response looks the same.
     ProduceRequest -> ProduceResponse, "LogService/Produce";
     ProduceRecordsRequest -> ProduceRecordsResponse, "LogService/ProduceRecords";
     FetchRecordsRequest -> FetchRecordsResponse, "LogService/FetchRecords", |it| it.max_wait_ms > 0;

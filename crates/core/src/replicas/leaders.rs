@@ -18,9 +18,9 @@ use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::replicas::hosted::Replica;
 
-/// How long the broker collects new leaderships before it reports them to the controller, since
-/// many Raft groups elect at once. The delay doubles while elections continue, because each report
-/// makes every broker scan all its replicas.
+/// How long the broker at first waits to collect new leaderships into one report to the controller.
+/// Many Raft groups often elect leaders at once, and each report makes every broker scan all its
+/// replicas. The delay doubles while elections continue.
 const BATCH_DELAY_MIN: Duration = Duration::from_millis(5);
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(320);
 

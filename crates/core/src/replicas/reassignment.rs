@@ -1,11 +1,11 @@
 //! Carries out the reassignments of the partitions that this broker leads.
 //!
-//! A move starts when the metadata assigns the partition a new set of replicas, its target. The
-//! partition's leader changes the Raft membership one step at a time, and reports to the controller
-//! when it matches the target. The brokers that were removed then delete their replicas in
-//! `reconcile`.
+//! A move starts when the metadata assigns the partition a new set of replicas, called the target.
+//! The partition's leader changes the Raft membership one step at a time. Once the membership
+//! matches the target, the leader reports that to the controller. The brokers that were removed
+//! then delete their replicas in `reconcile`.
 //!
-//! The leader acts only on a target that it read from metadata refreshed after its election.
+//! A newly elected leader refreshes its metadata before it acts on a target.
 //! `state::metadata::moves` explains why.
 
 use std::collections::BTreeSet;

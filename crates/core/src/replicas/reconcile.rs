@@ -1,12 +1,12 @@
 //! Reconciles the local replicas with the metadata: creates, opens, reconfigures and deletes them.
 //!
 //! Invariants:
-//! - A replica is deleted only because its topic is *deleting* or its partition has *released* this
-//!   node (the metadata records that a move has removed it for good), never because it is absent
-//!   from the metadata.
-//! - The broker creates a replica, or deletes a released one, only after it has caught up with the
-//!   metadata since its start. Stale metadata could make it repeat what it did before a restart.
-//!   Existing replicas are opened without waiting.
+//! - A replica is deleted only if the metadata says that its topic is being deleted, or that a move
+//!   has removed it for good (*released* it). It is never deleted just because it is absent from
+//!   the metadata.
+//! - After a start, the broker catches up with the metadata before it creates a replica or deletes
+//!   a released one. Stale metadata could make it repeat what it did before the restart. Existing
+//!   replicas are opened without waiting.
 //! - A broker that rejoins with an empty disk gets a new incarnation number, which makes it a new
 //!   Raft node. It starts as a learner, and never acts as the voter that it replaced.
 //! - A corrupt replica stays quarantined until all its lost data is restored. See `repair`.
@@ -36,10 +36,11 @@ const CONCURRENT_OPENS_MAX: usize = 64;
 /// How many replicas are deleted concurrently.
 const CONCURRENT_DELETES_MAX: usize = 16;
 
-/// When many new replicas are opened, one that will start its Raft group's first election is moved
-/// back by this many positions, so that the other voters have opened their replicas by then. If
-/// this is too low, its vote requests find no replica. If it is too high, the other voters time out
-/// and campaign.
+/// How many places a replica moves back in the queue of replicas to open, if it will start its Raft
+/// group's first election. This gives the other voters time to open their replicas.
+///
+/// If the value is too low, the vote requests arrive before those replicas exist. If it is too
+/// high, the other voters time out and start their own elections.
 const FIRST_LEADER_DELAY: usize = 192;
 
 /// The delay before the broker tries again to open or delete replicas after a failure.
@@ -138,8 +139,9 @@ fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionCo
     })
 }
 
-/// Gives the Raft layer up-to-date partition configs on demand. A broker can lead partitions while
-/// it is cut off from the controller, so its local metadata may be stale.
+/// Lets the Raft layer refresh the metadata and then read a partition's config. The refresh is
+/// needed because a broker can lead partitions while it is cut off from the controller, so its
+/// metadata may be stale.
 #[derive(Debug)]
 pub(crate) struct LatestConfigs(pub(crate) Weak<Cluster>);
 

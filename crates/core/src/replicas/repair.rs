@@ -27,7 +27,8 @@ pub(crate) async fn quarantine_corrupt(cluster: Arc<Cluster>) {
     let Some(mut requests) = cluster.node.quarantine_requests() else { return };
     while let Some(QuarantineRequest { group, reason, .. }) = requests.recv().await {
         if group == RaftGroupId::METADATA {
-            // The metadata log is repaired when its next entry is written, so propose a no-op.
+            // Writing the next entry to the metadata log also repairs the log. So propose a command
+            // that changes nothing.
             let no_op = Command::ReportDeleted { node: cluster.me, topics: Vec::new() };
             if let Err(err) = cluster.propose(&no_op, Instant::now() + CATCH_UP_TIMEOUT).await {
                 warn!(%err, reason, "cannot repair this broker's corrupt metadata log now; the next metadata change will repair it");

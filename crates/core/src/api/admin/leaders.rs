@@ -33,7 +33,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct QuorumInfo {
-    /// The leader's log, and how much of it each member has.
+    /// The state of the leader's log, and how much of that log each member has replicated.
     pub raft: PartitionRaft,
     /// When the leader responded, by this broker's clock.
     pub at: Timestamp,
@@ -116,8 +116,8 @@ impl Admin {
         })
     }
 
-    /// Runs `attempt`, and repeats it while it fails because the Raft group is changing leaders.
-    /// Gives up after `RETRY_FOR` or at the request's deadline.
+    /// Runs `attempt`, and retries while the failure is caused by a change of Raft leader. Gives up
+    /// after `RETRY_FOR` or at the request's deadline.
     async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

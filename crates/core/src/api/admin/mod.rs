@@ -88,9 +88,9 @@ impl Admin {
         Ok((cluster, permit))
     }
 
-    /// Applies a command to a copy of the metadata, to validate it before it is proposed. A
-    /// client's request can be far larger than any valid command, and the metadata log would store
-    /// a proposed command even if it is then rejected.
+    /// Validates a command by applying it to a copy of the metadata. Call this before proposing the
+    /// command, because the metadata log also stores commands that end up rejected. Without the
+    /// check, a client could write a huge invalid command to that log.
     fn preview(&self, cluster: &Cluster, command: &Command) -> Result<(Outcome, Machine), Error> {
         let machine = cluster.machine();
         machine.admit(command).map_err(rejected)?;

@@ -161,8 +161,9 @@ impl Admin {
         (self.session.core.env.node.entropy)() as u32
     }
 
-    /// Waits until every partition of these topics has had a leader. It gives up before the
-    /// deadline, so that the client still learns that its change succeeded.
+    /// Waits until every partition of these topics has elected its first leader. The wait ends
+    /// before the request's deadline, so that there is still time to tell the client that its
+    /// topics or partitions were created.
     #[inline(never)]
     pub fn wait_for_leaders<'a>(&'a self, names: &'a [String]) -> Response<'a, ()> {
         Box::pin(async move {

@@ -38,7 +38,8 @@ pub struct PartitionInfo {
     pub voters: Vec<BrokerId>,
     /// The brokers that are assigned a replica, but are not Raft voters yet.
     pub adding: Vec<BrokerId>,
-    /// The brokers that are no longer assigned, but that the Raft group may still need.
+    /// The brokers whose replicas are being removed. They are no longer assigned to the partition,
+    /// but its Raft group may still need them for a quorum.
     pub removing: Vec<BrokerId>,
     /// The leader, if it is alive.
     pub leader: Option<BrokerId>,
@@ -181,8 +182,9 @@ impl AdminView {
         }
     }
 
-    /// Returns the `not_found` error, or the refresh error if this snapshot may be stale. A topic
-    /// or partition that is missing from stale metadata may still exist.
+    /// Chooses the error for a topic or partition that is missing from this snapshot. Normally that
+    /// is `not_found`. If refreshing the metadata failed, the topic or partition may exist after
+    /// all, so this returns the error from the refresh instead.
     fn unless_stale(&self, not_found: Error) -> Error {
         self.refresh_error.clone().unwrap_or(not_found)
     }

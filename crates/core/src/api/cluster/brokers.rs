@@ -84,9 +84,10 @@ impl Session {
     }
 }
 
-/// Reduces the replication factor of the group coordinators to the number of brokers that remain
-/// without `broker`, if only the coordinators block its drain. Operators cannot reassign these
-/// internal partitions themselves.
+/// Lowers the replication factor of the group coordinators so that `broker` can be drained. The new
+/// factor is the number of remaining brokers. Does nothing unless the coordinators are the only
+/// partitions that block the drain. The coordinators are internal partitions, so operators cannot
+/// reassign them by hand.
 async fn shrink_coordinators(
     cluster: &Cluster,
     broker: BrokerId,

@@ -25,9 +25,9 @@ impl Session {
             level => FeatureLevel(level),
         };
         let command = Command::FinalizeUpgrade { level };
-        // Validate before proposing: an older broker that cannot decode the command cannot apply
-        // any later entry, even if the command is rejected. For the same reason, propose nothing if
-        // the level is unchanged.
+        // Validate the command before proposing it. Even a rejected command is stored in the
+        // metadata log, and an older broker that cannot decode it would stop applying that log. For
+        // the same reason, propose nothing if the level is unchanged.
         self.rehearse(&machine, &command)?;
         if level != previous && !request.validate_only {
             match cluster.propose(&command, deadline).await? {

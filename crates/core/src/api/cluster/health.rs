@@ -168,8 +168,8 @@ fn has_leader(cluster: &Cluster, live: &BTreeSet<BrokerId>, group: RaftGroupId) 
     cluster.leader_of(group).is_some_and(|(leader, _)| live.contains(&leader.broker))
 }
 
-/// Whether a replica's broker is down, the local replica is out of service, or a follower lags too
-/// far. Only the partition's leader can detect lag.
+/// Whether a partition is under-replicated: one of its brokers is down, its local replica is out of
+/// service, or a follower lags too far. Only the partition's leader can detect lag.
 pub(crate) fn is_under_replicated(
     cluster: &Cluster,
     live: &BTreeSet<BrokerId>,

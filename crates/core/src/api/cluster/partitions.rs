@@ -161,7 +161,8 @@ impl Session {
     }
 }
 
-/// Describes this broker's replica of the metadata Raft group, which has no offsets.
+/// Describes this broker's replica of the metadata Raft group. Unlike a partition, it has no record
+/// offsets to report.
 pub(crate) fn describe_metadata_raft(cluster: &Cluster) -> PartitionRaft {
     describe_status(cluster, cluster.metadata.raft_status())
 }

@@ -1,5 +1,6 @@
-//! `UnsafeRecover`: restarts Raft groups that have permanently lost their majority from this
-//! broker's replicas. Like Kafka's unclean leader election, it can lose acknowledged records.
+//! `UnsafeRecover`: restarts Raft groups that have permanently lost their majority. Each restarts
+//! from its replica on this broker. Like Kafka's unclean leader election, this can lose
+//! acknowledged records.
 //!
 //! The broker does not trust the caller. Before it changes anything, it checks that no broker can
 //! reach the lost brokers, that every other replica has responded, and that none has a more recent
@@ -79,8 +80,9 @@ impl Session {
     }
 }
 
-/// Fails if a broker is unreachable but not declared lost, because it may have a replica that this
-/// broker does not know about. Adds Raft group members that have left the cluster to `lost`.
+/// Checks that every broker is either reachable or declared lost. Any other broker might have a
+/// replica that this broker does not know about. Then adds to `lost` the members of `groups` that
+/// have already left the cluster.
 fn check_reachable(
     cluster: &Cluster,
     groups: &[RaftGroupId],
@@ -99,8 +101,8 @@ fn check_reachable(
     Ok(())
 }
 
-/// Makes every surviving broker permanently refuse traffic from the lost brokers (fence them), and
-/// only then recovers the Raft groups. A lost broker that returns cannot then interfere.
+/// Fences the lost brokers, so that they cannot interfere if they return: every surviving broker
+/// permanently refuses their traffic. Then recovers the Raft groups.
 async fn fence_and_recover(
     cluster: &Cluster,
     groups: Vec<RaftGroupId>,
@@ -113,8 +115,9 @@ async fn fence_and_recover(
     Ok(recover_groups(cluster, groups, lost, &others, Some(deadline)).await)
 }
 
-/// Recovers the Raft groups by `deadline`, or only checks them if there is no deadline. The
-/// metadata Raft group goes first, because the others depend on it.
+/// Recovers the Raft groups by `deadline`. If `deadline` is `None`, this is a dry run that only
+/// checks whether they can be recovered. The metadata Raft group goes first, because the others
+/// depend on it.
 async fn recover_groups(
     cluster: &Cluster,
     groups: Vec<RaftGroupId>,
@@ -163,8 +166,8 @@ fn lost(cluster: &Cluster, request: &UnsafeRecoverRequest) -> Result<BTreeSet<No
     request.lost_broker_ids.iter().map(node).collect()
 }
 
-/// The Raft groups to recover: those in the request, or else all local ones that lost their
-/// majority.
+/// The Raft groups to recover. If the request names none, these are all Raft groups that have a
+/// replica on this broker and have lost their majority.
 fn groups(
     cluster: &Cluster,
     request: &UnsafeRecoverRequest,
@@ -211,9 +214,11 @@ fn groups(
     Ok(found?.into_iter().collect())
 }
 
-/// Asks every surviving broker for the log positions of its replicas of `groups`. If `fence` is
-/// set, each broker also permanently refuses traffic from the `lost` brokers, and grants this
-/// broker an exclusive recovery lock for that duration. A zero duration releases the lock.
+/// Asks every surviving broker for the log positions of its replicas of `groups`.
+///
+/// If `fence` holds a duration, each broker also permanently refuses traffic from the `lost`
+/// brokers, and grants this broker an exclusive recovery lock for that long. A zero duration
+/// releases the lock.
 async fn survey(
     cluster: &Cluster,
     lost: &BTreeSet<NodeId>,
@@ -230,7 +235,8 @@ async fn survey(
     join_all(asked).await.into_iter().collect()
 }
 
-/// Recovers one Raft group on this broker, or only checks it if there is no deadline.
+/// Recovers one Raft group on this broker. If `deadline` is `None`, only checks whether the Raft
+/// group can be recovered.
 async fn recover_group(
     cluster: &Cluster,
     group: RaftGroupId,

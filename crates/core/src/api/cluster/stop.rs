@@ -18,8 +18,8 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;
 
-/// How long a follower may take to replicate the entries that were committed when the request
-/// arrived.
+/// How long a follower has to catch up with the entries that were already committed when the
+/// `CanStop` request arrived.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a leader checks its followers' progress until `REPLICATION_TIMEOUT` passes.
@@ -142,9 +142,9 @@ async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
     let groups = hosted.iter().map(|replica| replica.group).chain([RaftGroupId::METADATA]);
     let led = groups.filter_map(|group| {
         let status = status(cluster, group)?;
-        // Also include Raft groups in which the broker to be stopped is assigned a replica but does
-        // not vote yet. Otherwise the broker that collects the results would report them as
-        // leaderless.
+        // The broker to be stopped may be assigned a replica that is not a voter yet. Report on
+        // that Raft group too: the broker that collects the results expects an answer for it, and
+        // would otherwise conclude that it has no leader.
         let is_named =
             || machine.partition(group).is_some_and(|one| one.brokers().contains(&broker));
         let votes = status.voters.iter().any(|voter| voter.broker == broker) || is_named();
@@ -183,9 +183,11 @@ fn status(cluster: &Cluster, group: RaftGroupId) -> Option<RaftStatus> {
     cluster.hosted.find(group)?.raft_status()
 }
 
-/// The reason, if any, why a Raft group would lose its majority without `broker`. `asked` is the
-/// time since the `CanStop` request arrived. A follower counts only if it has responded within that
-/// time, because a follower that just crashed still looks caught up.
+/// Explains why a Raft group would lose its majority without `broker`. Returns `None` if the
+/// majority would remain.
+///
+/// A follower that has just crashed still looks caught up. So a follower counts towards the
+/// majority only if it has responded since the `CanStop` request arrived, which was `asked` ago.
 fn risk(
     status: &RaftStatus,
     me: NodeId,

@@ -144,8 +144,8 @@ impl Call for SeekGroupRequest {
     }
 }
 
-/// Before an offset reset (a seek), stores start offsets for the new partitions that the reset
-/// leaves out, in the topics that it names.
+/// Prepares for an offset reset (a seek) that covers only some partitions of a topic. If any of the
+/// other partitions are new, stores offsets that make the group read them from the beginning.
 ///
 /// A partition counts as new if it was created after the group's last commit to its topic. The
 /// reset counts as a commit, so afterwards these partitions would no longer look new, and the group
@@ -183,7 +183,8 @@ fn log_seek(group: &GroupName, targets: &[SeekTarget], results: &[Result<Stored,
     }
 }
 
-/// The result of storing one offset: the committed offset, or the offset before a reset.
+/// The result of storing one offset. A commit returns the new committed offset, and an offset reset
+/// returns the previous one.
 enum Stored {
     Committed(CommittedOffset),
     Previous(CommittedOffset),
@@ -230,8 +231,9 @@ impl<'a> Target<'a> {
             );
             return Err(Error::new(ErrorCode::InvalidCommitOffsetSize, message));
         }
-        // Check the offset against the local replica's high watermark first, if there is one. The
-        // leader's is at least as high, so the leader is asked only about offsets beyond it.
+        // If this broker has a replica of the partition, compare the offset with that replica's
+        // high watermark first. The leader's high watermark is never lower, so the leader needs to
+        // be asked only if the offset is beyond the local one.
         let here = led.cluster.hosted.find(at);
         let known =
             here.and_then(|replica| Some(replica.partition()?.progress().borrow().high_watermark));
@@ -270,9 +272,9 @@ async fn check_all<'a>(
     checked
 }
 
-/// Fails every offset of a reset with a retriable error if any offset could not be checked yet. The
-/// coordinator applies each `seek_id` (the reset's idempotency token) only once, so a retry could
-/// not add the partitions that the first attempt left out.
+/// If checking any offset of an offset reset failed with a retriable error, fails the valid offsets
+/// with that error too. A partial reset could not be completed by a retry, because the coordinator
+/// applies each `seek_id` (the reset's idempotency token) only once.
 fn fail_all_if_retriable(checked: &mut [Checked]) {
     let retriable = checked.iter().find_map(|it| it.as_ref().err().filter(|error| error.retriable));
     if let Some(retriable) = retriable.cloned() {

@@ -166,8 +166,9 @@ impl Call for DescribeGroupRequest {
     }
 }
 
-/// The group's committed offsets, and an entry without an offset for each new partition that it has
-/// yet to read. Otherwise the lag of a stopped group would leave those partitions out.
+/// Lists the group's committed offsets. Also lists, without an offset, each newly created partition
+/// that has records the group has yet to read. Otherwise the lag of a stopped group would leave
+/// those partitions out.
 async fn offsets(
     session: &Session,
     led: &LocalCoordinator,
@@ -202,7 +203,7 @@ fn classic_member(classic: &ClassicGroup, id: &MemberId, member: &ClassicMember)
     let (settings, generation) = (&member.settings, classic.generation());
     let topics = consumer_protocol::subscription(classic, member).unwrap_or_default();
     let assignment = consumer_protocol::assignment(classic, member).unwrap_or_default();
-    // Clients reject a description with an invalid topic name.
+    // Leave out invalid topic names, because clients would reject the whole group description.
     let assignment = assignment.iter().filter(|(topic, _)| TopicName::new(topic).is_ok());
     let partitions =
         assignment.flat_map(|(topic, it)| it.iter().map(|partition| (*topic, *partition)));

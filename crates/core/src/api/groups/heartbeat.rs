@@ -33,8 +33,9 @@ const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// How long a member may take to release revoked partitions, unless it sets its own timeout.
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
-/// How long a join with a new subscription waits for the latest metadata. It is short enough not to
-/// make a heartbeat time out, even with the smallest session timeout.
+/// How long the coordinator waits for the latest metadata when a member joins with a new
+/// subscription. The wait is short enough that the member's heartbeat does not time out, even with
+/// the smallest session timeout.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The bounds of the session timeout and the rebalance timeout.
@@ -49,8 +50,9 @@ impl Call for HeartbeatRequest {
     }
 
     fn without_coordinators(&self) -> Option<Result<HeartbeatResponse, Error>> {
-        // The group coordinators are created on first use. Only a heartbeat that joins a group (it
-        // has a subscription) triggers that. Any other heartbeat is from an unknown member.
+        // No group coordinator exists yet. A heartbeat with a subscription is a request to join, so
+        // return `None` to have the coordinators created. Any other heartbeat must come from an
+        // unknown member.
         self.subscription.is_none().then(|| {
             // The error quotes the member id, so reject control characters first.
             let member = member_id(&self.member_id)?;
@@ -106,8 +108,8 @@ async fn await_assignment(
     let mut until = None;
     loop {
         changes.borrow_and_update();
-        // Release our reference to the group's state before waiting. While it is held, the
-        // coordinator must copy that state to apply a command.
+        // Drop our reference to the group's state before waiting. As long as the reference exists,
+        // the coordinator has to copy the state in order to apply a command.
         let deadline = {
             let known = led.coordinator.group(group.as_str());
             let found =
@@ -131,8 +133,8 @@ async fn await_assignment(
                 changed.map_err(|_| not_coordinator(&led.cluster, group))?;
             }
             lost = leadership.wait_for(lost) => {
-                // A closed channel means that the replica was removed, so this broker no longer
-                // leads either.
+                // Ignore the result. An error means that the coordinator's replica was removed from
+                // this broker, in which case the broker is no longer the leader either.
                 drop(lost);
                 return Err(not_coordinator(&led.cluster, group));
             }
@@ -176,8 +178,9 @@ pub(super) fn committed_to_proto(committed: &Committed) -> CommittedOffset {
     }
 }
 
-/// The error for an unknown member. A static member that was replaced is fenced, so that it does
-/// not rejoin and replace its successor.
+/// The error for a member that is not in the group. A static member that was replaced by another
+/// with the same instance id gets `FENCED_INSTANCE_ID`. Otherwise it would rejoin and push out its
+/// replacement.
 pub(super) fn no_member(group: &GroupName, member: &MemberId, known: Option<&Group>) -> Error {
     if known.is_some_and(|known| known.successor(member.as_str()).is_some()) {
         let message =
@@ -222,8 +225,9 @@ async fn join(
     Ok(())
 }
 
-/// Resolves a joining member's subscription to topics. For partitions that were created since the
-/// group last consumed those topics, it first commits the offset at which the group is to start.
+/// Resolves a joining member's subscription to topics. If partitions were created since the group
+/// last consumed those topics, also commits the offsets at which the group will start reading the
+/// new partitions.
 pub(super) async fn prepare_join(
     session: &Session,
     led: &LocalCoordinator,
@@ -242,9 +246,10 @@ pub(super) async fn prepare_join(
         led.cluster.refresh().await?;
         session.core.sessions.mark_caught_up(id, term);
     } else if !is_subscribed {
-        // With stale metadata, a partition that was created just before this subscription would
-        // later count as new, and the group would read it from its beginning. That only replays a
-        // few records, so the join continues if catching up fails.
+        // The subscription is new to the group, so try to catch up. Stale metadata could lack a
+        // partition that was created just before the join. That partition would later look newer
+        // than the subscription, and the group would read it from its beginning. This costs only a
+        // few extra records, so the join continues even if catching up fails.
         let deadline = Instant::now() + REFRESH_TIMEOUT;
         let _ = timeout_at(deadline, led.cluster.catch_up_in_memory(deadline)).await;
     }
@@ -335,11 +340,11 @@ fn timeout(ms: u32, default: Duration, what: &str) -> Result<Duration, Error> {
     Err(Error::new(ErrorCode::InvalidSessionTimeout, message))
 }
 
-/// Releases the revoked partitions that the member no longer lists as owned. Proposes nothing if
-/// there are none.
+/// Completes the revocation of each revoked partition that the member no longer lists in `held`.
+/// Proposes no command if there is no such partition.
 ///
-/// Ignores a member that is behind the latest assignment revision: a partition that it reports as
-/// released may have been assigned to it again since.
+/// Does nothing if the member has not seen the latest version of its assignment (`revision`). A
+/// partition that the member reports as released may have been assigned to it again since.
 async fn acknowledge<'a>(
     led: &LocalCoordinator,
     group: &GroupName,
@@ -382,9 +387,9 @@ impl Call for LeaveGroupRequest {
         group: &GroupName,
     ) -> Result<LeaveGroupResponse, Error> {
         let member = member_id(&self.member_id)?;
-        // Before the member leaves, store start offsets for partitions that were added to the
-        // group's topics. Once a topic's last subscriber is gone, the group forgets the partition
-        // count that it needs to recognize new partitions.
+        // Before the member leaves, store start offsets for any partitions that were added to the
+        // group's topics. The group recognizes such partitions by remembering each topic's
+        // partition count, and it forgets that count when the topic's last subscriber leaves.
         let started = new_partitions::start_added(led, group, &led.cluster.machine()).await;
         started.map_err(|err| command_error(led, group, err))?;
         let known = led.coordinator.group(group.as_str());

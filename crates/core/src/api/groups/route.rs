@@ -22,8 +22,8 @@ use crate::peer::forward::Rpc;
 /// The delay before looking up the coordinator's leader again.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// The timeout of one forwarded attempt, in addition to the call's own wait. It keeps a frozen
-/// broker from using up the whole deadline.
+/// The timeout of one attempt to forward a call. It is added to the time for which the call may
+/// long-poll (`Call::wait`). It keeps a frozen broker from using up the whole deadline.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request that a consumer group's coordinator handles.
@@ -32,8 +32,8 @@ pub(crate) trait Call: Rpc + 'static {
     const OPERATION: Operation;
 
     /// The response to give if the cluster has not created its group coordinators yet. The default
-    /// is a "group not found" error. `None` tells the broker to create the coordinators and then
-    /// handle the call.
+    /// is a "group not found" error. Return `None` to make the broker create the coordinators and
+    /// then handle the call.
     fn without_coordinators(&self) -> Option<Result<Self::Response, Error>> {
         Some(group_name(self.group_id()).and_then(|group| Err(group_not_found(&group))))
     }
@@ -79,8 +79,9 @@ pub(crate) async fn to_coordinator<C: Call>(
 ) -> Result<C::Response, Error> {
     let group = group_name(call.group_id())?;
     session.authorize(C::OPERATION, Resource::Group(group.as_str()))?;
-    // Check the topics on this broker, because the coordinator trusts a forwarded call. As in
-    // Kafka, looking at offsets needs `Describe` on the topic, and everything else needs `Read`.
+    // Authorize the topics on this broker, because the coordinator trusts a forwarded call. As in
+    // Kafka, reading offsets needs `Describe` permission on the topic, and all other calls need
+    // `Read`.
     let on_topic = if C::OPERATION == Operation::Describe { C::OPERATION } else { Operation::Read };
     call.topics().try_for_each(|topic| session.authorize(on_topic, Resource::Topic(topic)))?;
     call.prepare(session)?;
@@ -145,8 +146,8 @@ async fn attempt<C: Call>(
     let elsewhere = || not_coordinator(cluster, group);
     let lost = || elsewhere().with_maybe_written(true);
     if let Some(led) = cluster.led_coordinator(coordinator) {
-        // Use a timeout even for a local call. If this leader is cut off from its quorum, its
-        // proposals block until it notices, which takes a while.
+        // Use a timeout even when this broker leads the coordinator. If it has lost its quorum, its
+        // proposals block until it detects the loss, which takes a while.
         let here = timeout_at(deadline + call.wait(), call.handle(session, &led, group)).await;
         return here.unwrap_or_else(|_| Err(lost()));
     }

@@ -14,8 +14,8 @@ use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, unknown_topic};
 use crate::config::HostPort;
 use crate::{Error, Session};
 
-/// How long a metadata request waits to catch up with the controller, in cases where it can fall
-/// back on this broker's possibly stale metadata.
+/// How long a metadata request waits for this broker to catch up with the controller, when catching
+/// up is optional. After that, the request is served from metadata that may be stale.
 const OPTIONAL_REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The brokers that the caller can connect to: those that have the kind of listener (such as the
@@ -74,7 +74,8 @@ pub struct PartitionLayout {
     pub leader: Option<BrokerId>,
     /// The latest known leader epoch, or `None` before the first election.
     pub leader_epoch: Option<i32>,
-    /// The assigned brokers, the preferred leader first, followed by voters that are leaving.
+    /// The brokers that are assigned a replica, starting with the preferred leader. They are
+    /// followed by any Raft voters that a reassignment is removing.
     pub replicas: Vec<BrokerId>,
     /// The live voters, which correspond to Kafka's in-sync replicas.
     pub live_voters: Vec<BrokerId>,

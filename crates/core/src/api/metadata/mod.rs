@@ -63,8 +63,8 @@ impl Session {
         at_most(request.topics.len(), limits::DESCRIBE_TOPICS_MAX, "topics")?;
         let mut named = HashSet::new();
         if !request.topics.iter().all(|name| named.insert(name.as_str())) {
-            // A topic's description can be large, so repeating a name could inflate the response
-            // enormously.
+            // Reject repeated names. A topic's description can be large, so a small request that
+            // repeats a name could produce a huge response.
             return Err(invalid("a topic is named twice in the request"));
         }
         let cluster = self.core.cluster()?;

@@ -91,9 +91,10 @@ impl Reserved {
         })
     }
 
-    /// Validates a compressed batch. Nearly all batches decompress to a small size, and several of
-    /// those are validated concurrently. A batch that turns out to be large is validated again with
-    /// the full size limit, one such batch at a time, to bound memory.
+    /// Validates a compressed batch, in up to two attempts. The first attempt allows only a small
+    /// decompressed size, which is enough for nearly all batches, so several can run concurrently.
+    /// A batch that exceeds that size is validated again with the full size limit. To bound memory,
+    /// only one such second attempt runs at a time.
     async fn validate_compressed(&self, session: &Session) -> Result<Batch, Error> {
         let mut small = self.rules;
         small.decompressed_bytes_max = limits::SMALL_BATCH_BYTES_MAX;
@@ -126,8 +127,8 @@ impl Reserved {
         let slot = Arc::clone(slots).acquire_owned().await;
         let batch = self.batch.clone();
         let validated = session.core.env.blocking(move || {
-            // This closure runs to its end even if the caller is cancelled, so the closure must
-            // hold the semaphore permit.
+            // This closure keeps running even if the caller is cancelled. Move the semaphore permit
+            // into it, so that the permit is held until validation ends.
             let _slot = slot;
             batch::validate(batch, &rules)
         });
@@ -135,8 +136,9 @@ impl Reserved {
     }
 }
 
-/// Limits the decompressed size to what compaction can handle, or for other topics to what a
-/// consumer with default settings can handle.
+/// Builds the rules for validating a batch. In a compacted topic, the decompressed size is limited
+/// to what compaction can handle. In other topics, it is limited to what a consumer with default
+/// settings can handle.
 fn rules(session: &Session, topic: BatchRules) -> Rules {
     let BatchRules { batch_bytes_max, needs_keys, .. } = topic;
     let decompressed_bytes_max = if needs_keys {

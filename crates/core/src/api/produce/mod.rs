@@ -31,9 +31,9 @@ use crate::cluster::Cluster;
 use crate::limits;
 use crate::replicas::hosted::Replica;
 
-/// The longest that an ack is delayed to enforce `limits.partition_rate_max`. A batch that would
-/// wait longer is rejected. This enforces the rate for any number of producers, and bounds the
-/// delay of a broker shutdown.
+/// The longest that an ack is delayed to enforce `limits.partition_rate_max`. A batch whose ack
+/// would have to wait longer is rejected. Rejecting keeps the rate limit effective however many
+/// producers there are, and limits how long delayed acks can hold up a broker shutdown.
 const ACK_DELAY_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Appends the batches of one producer connection to the partitions that this broker leads, in the
@@ -63,8 +63,8 @@ impl Session {
 }
 
 impl Appender {
-    /// Returns `Ready` when the connection may submit another batch, which is when the number of
-    /// its batches that wait for validation is below the limit.
+    /// Returns `Ready` when the connection may submit another batch. It may not while too many of
+    /// its batches are waiting for validation.
     pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.validations.poll_ready(cx)
     }
@@ -308,8 +308,8 @@ impl QueuedBatch {
             sleep_until(ack_at.min(queued_at + deadline.duration_since(queued_at) / 2)).await;
         }
         failpoint!("answer", "produce", Before);
-        // For a duplicate batch, report the time at which the original was appended. That is close
-        // to the `LogAppendTime` timestamp that the original's records got.
+        // A duplicate batch was not appended again, so report when the original batch was appended.
+        // That time is close to the `LogAppendTime` timestamp in the original records.
         let stamped = if appended.duplicate { appended.append_time } else { info.max_timestamp };
         let log_append_time = (timestamp_type == TimestampType::LogAppend).then_some(stamped);
         let appended = Appended {

@@ -1,9 +1,9 @@
 //! Keeps the batches of a produce stream in order while some of them are being validated.
 //!
-//! Each waiting batch has a task, which validates the batch, waits for the previous task, and then
-//! queues the batch at its partition. The tasks do not depend on the stream being polled. Otherwise
-//! a client that stops reading responses would hold on to validation slots and to the in-flight
-//! budget.
+//! Each waiting batch has a task, which validates the batch, waits for the previous batch's task,
+//! and then queues the batch at its partition. The tasks run even when the stream is not polled.
+//! Otherwise a client that stops reading responses would keep its batches waiting, and they would
+//! tie up validation capacity and memory that other producers need.
 
 use std::task::{Context, Poll};
 
@@ -21,8 +21,8 @@ use crate::limits;
 /// yet.
 #[derive(Debug, Default)]
 pub(super) struct Validations {
-    /// One validation task per batch. They are never aborted, because a later batch could then be
-    /// queued ahead of an earlier one.
+    /// One validation task per batch. The tasks are never aborted: each waits only for the task
+    /// before it, so aborting one would let later batches overtake earlier ones.
     tasks: FuturesUnordered<JoinHandle<()>>,
     /// A channel that closes when the most recent validation task has queued or rejected its batch.
     newest_done: Option<oneshot::Receiver<()>>,
@@ -61,8 +61,9 @@ impl Validations {
         let session = session.clone();
         self.tasks.push(tokio::spawn(async move {
             let validated = reserved.validate(&session).await;
-            // Wait for the previous task even if this batch is invalid. The next task waits only
-            // for this one, and could otherwise overtake the previous batch.
+            // Wait for the previous batch's task even if this batch is invalid. The next batch
+            // waits only for this task, so finishing early would let it overtake the previous
+            // batch.
             if let Some(previous_done) = previous_done {
                 // The previous task signals that it is done by dropping its sender, so an error is
                 // expected.

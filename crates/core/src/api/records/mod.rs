@@ -26,8 +26,9 @@ fn remote_leader(session: &Session, cluster: &Cluster, group: RaftGroupId) -> Op
 }
 
 fn may_retry(session: &Session, error: &Error, until: Instant) -> bool {
-    // Only the broker that forwarded a call can send it to the new leader, and a stopped broker no
-    // longer learns of new leaders. Retrying here would stall the call until its deadline.
+    // Don't retry if this broker could not reach a new leader, because the call would only stall
+    // until its deadline. That is so in two cases: a call that was forwarded here may not be
+    // forwarded again, and a stopping broker no longer learns of new leaders.
     if !session.may_forward() || session.core.is_stopping() {
         return false;
     }

@@ -23,8 +23,9 @@ use crate::{GaugeGuard, Reservation, limits};
 /// How long a fetch keeps trying to reach a leader.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A `FetchRecords` response, with its memory reservation and the permit that counts it against the
-/// limit of concurrent calls. An empty response may have no permit.
+/// A `FetchRecords` response, with the resources to hold until it is sent: a memory reservation,
+/// and a permit that counts against the limit of concurrent calls. An empty response may have no
+/// permit.
 pub(crate) type Fetched = (FetchRecordsResponse, (Reservation, Option<GaugeGuard>));
 
 /// Handles `FetchRecords`. If `topic_id` is not empty, it must match the topic's id, which detects
@@ -46,8 +47,8 @@ pub(crate) async fn fetch(
                 let read =
                     fetch_remote(session, &cluster, leader, request, &bounds, until + bounds.wait)
                         .await;
-                // The request names the topic without its id, so check that the topic was not
-                // re-created meanwhile.
+                // The forwarded request identifies the topic only by name. Check the topic's id
+                // again, in case the topic was deleted and re-created during the read.
                 read.and_then(|read| {
                     cluster.find(&request.topic, request.partition, topic_id).map(|_| read)
                 })
@@ -83,8 +84,9 @@ async fn fetch_remote(
     let response = cluster.forward(leader, &request, until - Instant::now()).await;
     let response = response.map_err(|err| err.or_else(lost))?;
     if permit.is_none() && !response.records.is_empty() {
-        // If the broker is at its limit of concurrent calls, drop the response: fetching it again
-        // is better than unbounded memory use.
+        // The long poll returned records, so it now counts against the limit of concurrent calls.
+        // At the limit, fail and drop the records. The client can fetch them again, whereas keeping
+        // them would let memory use grow without bound.
         permit = Some(session.admit(Class::Records)?);
     }
     let bytes = response.encoded_len();
@@ -126,7 +128,8 @@ async fn fetch_local(
             .await?
             .short_lived();
     reader.wait_for_records(Instant::now() + bounds.wait).await;
-    // Take the permit only after the wait, so that idle consumers do not block other calls.
+    // Count this call against the limit of concurrent calls only after the wait, so that idle
+    // consumers do not block other calls.
     let permit = session.admit(Class::Records)?;
     let (crate::Fetched { batches, mut memory }, next) = reader.read_batches(bounds.bytes).await?;
     let read: Vec<_> = batches.into_iter().map(SharedBatch::into_bytes).collect();
@@ -136,8 +139,8 @@ async fn fetch_local(
     // heartbeats for too long.
     let records_max = bounds.records;
     let decoded = move || {
-        // This closure runs to its end even if the call is cancelled, so the closure must hold the
-        // permit.
+        // This closure keeps running even if the call is cancelled. Move the permit into it, so
+        // that the permit is held until decoding ends.
         let _decompress_permit = decompress_permit;
         decode(&read, start, records_max, bytes_max)
     };
@@ -200,8 +203,9 @@ fn decode(
     Ok(decoded)
 }
 
-/// The memory that a record takes in a response, including per-record and per-header overhead. It
-/// always exceeds the encoded size, so a limit on the sum also limits the encoded response.
+/// The memory that a record takes in a response, including per-record and per-header overhead. This
+/// is always more than the record's encoded size, so limiting a response's memory also limits its
+/// encoded size.
 fn record_bytes(record: &batch::Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let header = |header: &batch::Header| {

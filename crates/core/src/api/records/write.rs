@@ -140,9 +140,10 @@ async fn write(
 
 /// Makes one attempt to write through `leader`, and returns the offset of the first record.
 ///
-/// An idempotent write is sent as its encoded `batch`, with the producer id in the header. An older
-/// leader would ignore `ProduceRecordsRequest.sequence` and append a retry twice, but every version
-/// deduplicates by the batch header.
+/// An idempotent write is forwarded as an encoded `batch`, whose header holds the producer id.
+/// Every broker version detects duplicates from that header. Forwarding plain records would be
+/// unsafe: an older leader ignores `ProduceRecordsRequest.sequence`, so it would append a retried
+/// write twice.
 async fn forward(
     cluster: &Cluster,
     leader: BrokerId,

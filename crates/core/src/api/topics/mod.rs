@@ -47,9 +47,9 @@ impl Session {
     ) -> Result<CreatedTopic, Error> {
         self.authorize(Operation::Create, Resource::Topic(&new.name))?;
         let name = new.name.clone();
-        // Catch up with the metadata first. By the time the controller responds, the other brokers
-        // have had time to connect to this one. `dead_brokers` is then accurate, and placement
-        // skips only brokers that are really down.
+        // Catch up with the controller first. If this broker has just started, the wait also gives
+        // the other brokers time to connect to it. Otherwise `dead_brokers` could list live
+        // brokers, and they would get no replicas of the new topic.
         cluster.catch_up(deadline).await?;
         let configs = format_changes(&config_changes(new.configs.clone()));
         let command = self.create_command(cluster, new)?;
@@ -147,7 +147,8 @@ impl Session {
         deadline: Instant,
     ) -> Result<(), Error> {
         self.authorize(Operation::Delete, Resource::Topic(name))?;
-        // The topic may have been deleted and re-created, so stale metadata would give the old id.
+        // Catch up with the controller first. If the topic was deleted and re-created, stale
+        // metadata would give the id of the old topic.
         cluster.catch_up(deadline).await?;
         let topic = cluster.find_fresh(name, 0, "").await?.topic;
         propose_deletion(cluster, name, topic, deadline).await

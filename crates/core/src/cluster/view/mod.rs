@@ -242,8 +242,8 @@ impl Writer {
             to.apply(changes)
         };
         self.view.env.blocking(write).await??;
-        // Dropping the replaced map here cannot block on the disk: it is either the same map as the
-        // new one, or an in-memory map.
+        // `publish` returns the previous map, which can be dropped here without blocking on the
+        // disk. Either it is in memory, or it is the map that was just published and so stays open.
         drop(self.publish(map, &next));
         self.written = next;
         Ok(())
@@ -263,8 +263,8 @@ impl Writer {
         if !matches!(held, Ok(None)) {
             info!(?held, applied = ?machine.applied(), "the on-disk cache of the metadata is out of date or corrupt; rebuilding it");
         }
-        // Serve reads from memory meanwhile: the disk may stay full for a long time, and the map on
-        // disk must be closed before it is moved.
+        // Serve reads from an in-memory copy during the rebuild. The map on disk must be closed
+        // before it can be moved aside, and a full disk could delay the rebuild for a long time.
         let rows = Arc::clone(machine);
         let rows = self.view.env.blocking(move || in_memory(&rows)).await??;
         let old = self.publish(Arc::new(rows), machine);

@@ -1,9 +1,9 @@
 //! Decides when a KIP-848 consumer has released a revoked partition.
 //!
 //! The consumer reports the partitions that it owns, but only when they change, and without saying
-//! which assignment it has seen. A report that lacks a partition can therefore mean that the
-//! consumer has not *started* on it yet. The leader remembers what it sent in order to tell the two
-//! cases apart.
+//! which assignment it has seen. So a partition can be missing from a report for two reasons: the
+//! consumer has released it, or has not *started* on it yet. To tell which, the coordinator's
+//! leader remembers the assignments that it sent.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,8 +25,8 @@ pub(crate) struct Delivery {
     sent: Partitions,
     /// The partitions that the consumer last reported as owned.
     reported: Partitions,
-    /// The partitions that the consumer may be processing: those in `reported`, those in the last
-    /// assignment before that report, and those in every assignment since.
+    /// The partitions that the consumer may be processing. This is the union of its last report
+    /// (`reported`), the last assignment sent before that report, and all assignments sent since.
     may_own: Partitions,
     /// When `sent` last changed, or the leader last asked for a report.
     since: Instant,
@@ -61,9 +61,9 @@ impl Delivery {
         }
     }
 
-    /// Whether to ask the consumer which partitions it owns. If it never received the response that
-    /// assigned a partition in `revoking`, it has nothing to release and would never report by
-    /// itself.
+    /// Whether to ask the consumer which partitions it owns. This is needed when the consumer
+    /// missed the response that assigned it a partition, and that partition is now in `revoking`.
+    /// The consumer then has nothing to release, so it would never send a report unasked.
     pub(crate) fn needs_report(&mut self, revoking: &Partitions) -> bool {
         let is_unconfirmed = |partition| {
             self.may_own.contains(partition)

@@ -12,11 +12,13 @@ use tracing::info;
 use crate::coordinator::LocalCoordinator;
 use crate::core::Core;
 
-/// How long a group without members and offsets stays listed. Kafka removes such groups at this
-/// interval, and tools expect to find a group whose consumers have just stopped.
+/// How long a group that has neither members nor offsets is kept before it is deleted. Tools expect
+/// to find a group whose consumers have just stopped, because Kafka deletes such groups only every
+/// 10 minutes.
 const VACANT_RETENTION: Duration = Duration::from_secs(10 * 60);
 
-/// Measures how long this leader has seen a group in one phase of one generation.
+/// Measures how long a group has been in its current generation and rebalance phase, as seen by the
+/// coordinator's current leader.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timer {
     stage: (u32, Phase),

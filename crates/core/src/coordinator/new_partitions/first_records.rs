@@ -16,8 +16,8 @@ use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::limits;
 
-/// How long looking up the partitions' first records may take. It is long enough for a leader
-/// election, but short because a joining member waits for the result.
+/// The timeout for looking up the partitions' first records. It allows time for a leader election,
+/// but no more, because a joining member is waiting for the result.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pause before partitions that did not respond are asked again.

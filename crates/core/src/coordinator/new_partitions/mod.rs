@@ -2,11 +2,11 @@
 //! the group subscribed.
 //!
 //! In a partition without a committed offset, a member starts where its start policy says (Kafka's
-//! `auto.offset.reset`). With *latest*, that would skip everything written to a new partition
-//! before the member got it. The coordinator's leader therefore stores a start offset for each new
-//! partition *before* it proposes the command that assigns the partition. Members then find an
-//! ordinary committed offset, so the rule holds for every kind of client, and a leader that fails
-//! between the two commands loses nothing.
+//! `auto.offset.reset`). With *latest*, the member would skip everything written to a new partition
+//! before the partition was assigned to it. The coordinator's leader therefore commits a start
+//! offset for each new partition *before* it assigns the partition. Members then find an ordinary
+//! committed offset, so this works for every kind of client. Nothing is lost if the leader fails
+//! between the two steps.
 //!
 //! The leader recognizes new partitions in two ways:
 //!
@@ -70,9 +70,9 @@ pub(crate) async fn start_candidates(
         return Ok(());
     }
     let (core, led, name) = (Arc::clone(core), led.clone(), name.clone());
-    // A member with a short session timeout may cancel its heartbeat while the lookup still waits
-    // for an offline partition. Use a task that outlives the call, so that the member's next
-    // attempt finds the offsets stored.
+    // Run the lookup and the commit in a task that outlives this call. A member with a short
+    // session timeout may cancel its heartbeat while the lookup waits for an offline partition. The
+    // task then finishes anyway, so the offsets are stored by the time the member retries.
     let task = tokio::spawn(async move {
         let firsts = first_records::find_with_retries(&core, &led.cluster, &candidates).await;
         let starts = candidates.into_iter().zip(firsts);
@@ -95,7 +95,7 @@ pub(crate) async fn with_unread_records(
     written.filter_map(|(candidate, first)| candidate.start(first)).collect()
 }
 
-/// The topics that the names and patterns of the group's members resolve to in `machine`.
+/// The topics in `machine` that the group's members subscribe to, by name or by pattern.
 pub(super) fn subscribed_topics(machine: &Machine, group: &Group) -> Topics {
     resolve(machine, group.named_topics().into_iter(), group.patterns().into_iter())
 }
@@ -113,14 +113,15 @@ pub(super) async fn store(
             continue;
         }
         let command = rules::command(name, &group, chunk.clone());
-        // Release our reference to the group's state. While it is held, the coordinator must copy
-        // that state to apply the command.
+        // Drop our reference to the group's state. As long as the reference exists, the coordinator
+        // has to copy the state in order to apply the command.
         drop(group);
         let stored = timeout(STORE_TIMEOUT, led.coordinator.propose(&command)).await;
         let outcome = stored.unwrap_or(Err(CommandError::Unknown))?;
         if matches!(outcome, Outcome::Committed(results) if results.iter().any(Result::is_err)) {
-            // A member joined in the meantime, and only members may commit in an active group. When
-            // the caller retries, the offsets are stored with an offset reset (a seek) instead.
+            // The commit was rejected because a member has just joined, and only members may commit
+            // in an active group. Make the caller retry. The retry stores the offsets with an
+            // offset reset (a seek), which an active group allows.
             return Err(CommandError::Unknown);
         }
         for starts in chunk.chunk_by(|a, b| a.topic == b.topic) {

@@ -13,8 +13,9 @@ use super::first_records::FirstRecord;
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     start: OffsetChange,
-    /// A time by which the group was already consuming. If the partition's first record is no later
-    /// than this, the partition is not new. `None` if the partition is already known to be new.
+    /// A time at which the group is known to have been consuming already. The partition counts as
+    /// new only if its first record was appended after this time. `None` if the partition is
+    /// already known to be new.
     group_began_by: Option<Timestamp>,
 }
 
@@ -45,8 +46,8 @@ impl Candidate {
     }
 }
 
-/// The start offsets of the partitions in `current` that the group's state does not list yet.
-/// `current` must be resolved from the group's own names and patterns.
+/// Returns a start offset for each partition that is in `current` but not yet in the group's state.
+/// `current` must hold the topics that the group's own subscriptions match now.
 pub(in crate::coordinator) fn added_while_subscribed(
     group: &Group,
     current: &Topics,
@@ -73,11 +74,12 @@ pub(crate) fn added_to_committed_topics(machine: &Machine, group: &Group) -> Vec
     candidates
 }
 
-/// The partitions of topics that a joining member's pattern matches and that were created after the
+/// The partitions of each topic that matches a joining member's pattern and was created after the
 /// group's last commit.
 ///
-/// Named topics are left out: a name without offsets is usually a new subscription, and the start
-/// policy applies to it.
+/// Topics that the member subscribes to by name are left out. If such a topic has no committed
+/// offsets, the subscription is usually new, so the member's own start policy (earliest, latest or
+/// a time) applies.
 pub(crate) fn matched_since_last_commit(
     machine: &Machine,
     group: &Group,
@@ -114,9 +116,9 @@ pub(super) fn command(name: &GroupName, group: &Group, offsets: Vec<OffsetChange
     if group.members().len() == 0 {
         return Command::Commit { group: name.clone(), committer: None, offsets };
     }
-    // In a group with members, only members may commit, but anyone may seek. The seek's idempotency
-    // token is a hash of the group epoch and the partitions, so the coordinator applies two
-    // concurrent copies of this seek only once.
+    // In a group with members, only members may commit, so use an offset reset (a seek) instead.
+    // The coordinator applies each seek token only once. Derive the token from the group epoch and
+    // the partitions, so that two tasks which store the same offsets send the same token.
     let mix = |token: u128, value: u128| (token ^ value).wrapping_mul(FNV_PRIME);
     let values = offsets.iter().flat_map(|start| [start.topic.0, start.partition.0.into()]);
     let token = values.fold(group.epoch().into(), mix);

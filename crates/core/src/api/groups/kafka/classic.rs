@@ -193,8 +193,9 @@ async fn leave(
     Ok(found.into_iter().map(|found| found.map(drop)).collect())
 }
 
-/// Finds the id of a member that a LeaveGroup request names. Returns `None` if the id was issued
-/// with `MEMBER_ID_REQUIRED` but never joined, so that there is no member to remove.
+/// Finds the id of the member that a LeaveGroup request names. Returns `None` if there is no member
+/// to remove, because the client got its id in a `MEMBER_ID_REQUIRED` error and never joined with
+/// it.
 fn find_leaving(
     group: &LocalGroup<'_>,
     known: Option<&Group>,

@@ -3,9 +3,11 @@
 //! The native protocol was modelled on KIP-848, so the same state machine serves both. This module
 //! handles the differences:
 //!
-//! - The consumer's epoch is the member epoch plus one, because 0 means "join".
-//! - A member's epoch increases before the member is told, so older epochs are accepted.
-//! - The heartbeat returns at once and always carries the assignment.
+//! - The epoch that a Kafka consumer sees is the native member epoch plus one, because Kafka uses
+//!   epoch 0 to mean "join".
+//! - The coordinator raises a member's epoch before it tells the member, so it also accepts older
+//!   epochs.
+//! - The coordinator responds to a heartbeat at once, and always includes the assignment.
 //! - The consumer does not say which version of its assignment it has seen; see [`Delivery`].
 
 use std::collections::BTreeSet;
@@ -104,9 +106,9 @@ pub(super) fn wire_epoch(epoch: u32) -> i32 {
 
 /// Removes a member whose partitions the coordinator assigns.
 pub(super) async fn remove(group: &LocalGroup<'_>, member: &MemberId) -> Result<(), Error> {
-    // First store start offsets for partitions that were added to the group's topics. Once a
-    // topic's last subscriber has left, the group forgets the partition count that it needs to
-    // recognize new partitions.
+    // First store start offsets for any partitions that were added to the group's topics. The group
+    // recognizes such partitions by remembering each topic's partition count, and it forgets that
+    // count when the topic's last subscriber leaves.
     let machine = group.led.cluster.machine();
     group.with_quorum(new_partitions::start_added(&group.led, &group.name, &machine)).await?;
     let leave = Command::Leave { group: group.name.clone(), member: member.clone() };
@@ -131,7 +133,8 @@ async fn heartbeat(
     Ok(ConsumerAssignment { member, epoch, heartbeat_interval: HEARTBEAT_INTERVAL, partitions })
 }
 
-/// Succeeds for an unknown member too, because the request may be a retry.
+/// Handles a heartbeat in which a consumer leaves the group. Succeeds for an unknown member too,
+/// because the request may be a retry.
 async fn leave(group: &LocalGroup<'_>, id: &MemberId, epoch: i32) -> Result<i32, Error> {
     group.linearize().await?;
     let is_static = group.read(|known| {
@@ -267,8 +270,9 @@ async fn join(
     Ok(())
 }
 
-/// Completes the revocation of the partitions that the consumer can no longer be processing, so
-/// that their next owners can start. `owned` lists its partitions, if its heartbeat included them.
+/// Hands revoked partitions over to their next owners, once it is certain that this consumer is not
+/// processing them. `owned` holds the partitions that the consumer reported in its heartbeat, or
+/// `None` if the heartbeat had no such list.
 async fn acknowledge(
     group: &LocalGroup<'_>,
     id: &MemberId,
@@ -295,8 +299,8 @@ async fn acknowledge(
     Ok(())
 }
 
-/// Runs `access` on member `id` and on its `Delivery`: the in-memory record of the assignments that
-/// were sent to the member, and of the partitions that it reported as owned.
+/// Calls `access` with member `id` and its `Delivery`. A `Delivery` records in memory which
+/// assignments were sent to the member, and which partitions the member reported as owned.
 fn with_delivery<T>(
     group: &LocalGroup<'_>,
     id: &MemberId,
@@ -314,8 +318,8 @@ fn with_delivery<T>(
     })
 }
 
-/// The member's partitions that are being revoked if `revoking` is true, and otherwise the
-/// partitions that it keeps.
+/// Returns the member's partitions that are being revoked, or, if `revoking` is false, those that
+/// are not.
 fn partitions(member: &Member, revoking: bool) -> Partitions {
     member.holdings.iter().filter(|(_, it)| it.revoking == revoking).map(|(at, _)| *at).collect()
 }

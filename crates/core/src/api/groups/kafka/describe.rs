@@ -70,7 +70,8 @@ pub struct GroupDescription {
     pub operations: Vec<Operation>,
 }
 
-/// A member of a group. The fields from `epoch` on are set only in a [`GroupKind::Consumer`] group.
+/// A member of a group. `epoch` and the fields below it are set only in a [`GroupKind::Consumer`]
+/// group.
 #[derive(Clone, Debug, Default)]
 pub struct MemberDescription {
     /// The member id.

@@ -40,8 +40,9 @@ impl Session {
         groups: &'a [String],
     ) -> BoxFuture<'a, Vec<Result<CoordinatorAddress, Error>>> {
         Box::pin(async move {
-            // Make sure only once per request that the coordinators exist. All groups then share
-            // one deadline, so the broker does not wait for an election again for each group.
+            // The first lookup creates the coordinators if needed, and sets the deadline for their
+            // elections. Later lookups reuse that result from `prepared`, so that the request waits
+            // for elections once and not once per group.
             let mut prepared = None;
             let mut found = Vec::with_capacity(groups.len());
             for group in groups {
@@ -103,7 +104,8 @@ async fn prepare(session: &Session) -> Prepared {
     Ok((cluster, Instant::now() + ELECTION_WAIT))
 }
 
-/// The coordinator's leader, unless it is unreachable, or is this broker and cannot serve yet.
+/// The broker that leads the coordinator. Returns `None` if the leader is unknown or unreachable,
+/// or if this broker is the leader but is not ready to serve yet.
 pub(super) fn live_leader(cluster: &Arc<Cluster>, coordinator: RaftGroupId) -> Option<BrokerId> {
     if cluster.led_coordinator(coordinator).is_some() {
         return Some(cluster.me.broker);

@@ -38,8 +38,8 @@ pub struct ClassicJoin<'a> {
 /// The answer to a [`ClassicJoin`].
 #[derive(Clone, Debug)]
 pub enum JoinOutcome {
-    /// The client must join again with this id. A client that retries its first request then leaves
-    /// no abandoned members behind (KIP-394).
+    /// The client must join again with this member id (KIP-394). Its first request adds no member,
+    /// so retries of that request leave no abandoned members in the group.
     MemberIdRequired(MemberId),
     /// The member is part of this generation.
     Joined(Generation),
@@ -59,8 +59,9 @@ pub struct Generation {
     pub protocol: String,
     /// The member that computes the assignment.
     pub leader: MemberId,
-    /// The member id of the previous group leader, if this static member has replaced it in a
-    /// stable group. The existing assignment stays valid, so the member must not compute another.
+    /// Set if this static member has just replaced the leader of a stable group. Holds the old
+    /// leader's member id. The existing assignment stays valid, so the member must not compute a
+    /// new one.
     pub replaced_leader: Option<MemberId>,
     /// All members if this member is the leader, and otherwise none.
     pub members: Vec<GenerationMember>,
@@ -144,8 +145,8 @@ async fn enter_rebalance(
             let (classic, member) = identify(known, &id, instance)?;
             Ok((!member.has_joined).then(|| generation(classic, &id, old_leader.as_ref())))
         };
-        // `None` means that another rebalance began before this task could read the generation. The
-        // client would only be told to join again, so the loop does that on its behalf.
+        // `None` means that another rebalance began before this task could read the generation.
+        // Instead of telling the client to join again, loop and join again on its behalf.
         if let Some(generation) = group.park(&id, poll).await? {
             return Ok(generation);
         }

@@ -16,8 +16,8 @@ use crate::{Error, Session, invalid};
 /// How long a request waits for the coordinator's quorum, like Kafka's `offsets.commit.timeout.ms`.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a request that waits for a rebalance is recorded as a heartbeat of its member. This
-/// must be well below the shortest session timeout, which is one second.
+/// While a member's request waits for a rebalance, the broker records a heartbeat for the member at
+/// this interval. It must be well below the shortest session timeout, which is one second.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The most bytes of a client id or instance id that are used as the prefix of a generated member
@@ -41,9 +41,10 @@ impl<'a> LocalGroup<'a> {
         session.authorize(operation, Resource::Group(id))?;
         let name = group_name(id)?;
         let cluster = session.core.cluster()?;
-        // Return `NOT_COORDINATOR` if the cluster's feature level is too low for Kafka groups,
-        // because this broker's metadata may just be stale after a restart. The client then sends
-        // FindCoordinator, which refreshes the metadata and reports a level that really is too low.
+        // Kafka groups need a minimum feature level. If the level looks too low, this broker's
+        // metadata may just be stale after a restart, so return `NOT_COORDINATOR`. The client then
+        // sends FindCoordinator, which refreshes the metadata and fails if the level really is too
+        // low.
         let serves =
             cluster.machine().feature_level() >= FeatureLevel::KAFKA && !session.core.is_stopping();
         let led = cluster.coordinator_of(&name).and_then(|id| cluster.led_coordinator(id));
@@ -51,9 +52,9 @@ impl<'a> LocalGroup<'a> {
         Ok(Self { session, led, name })
     }
 
-    /// Calls `read` with the group's state, or with `None` if the group does not exist. Using a
-    /// closure keeps callers from holding the state across an `.await`, which would force the
-    /// coordinator to copy it to apply a command.
+    /// Calls `read` with the group's state, or with `None` if the group does not exist. The closure
+    /// keeps callers from holding a reference to the state across an `.await`. As long as such a
+    /// reference exists, the coordinator has to copy the state in order to apply a command.
     pub(super) fn read<T>(&self, read: impl FnOnce(Option<&Group>) -> T) -> T {
         read(self.led.coordinator.group(self.name.as_str()).as_deref())
     }
@@ -84,8 +85,9 @@ impl<'a> LocalGroup<'a> {
         self.with_quorum(self.led.coordinator.propose(&command)).await
     }
 
-    /// Runs `step`, which needs the coordinator's Raft quorum, with a timeout. Without one, a
-    /// leader that is cut off from its quorum would block the request until it notices.
+    /// Runs `step`, an operation that needs the coordinator's Raft quorum, with a timeout.
+    /// Otherwise a leader that has lost its quorum would block the request until it detects the
+    /// loss.
     pub(super) async fn with_quorum<T>(
         &self,
         step: impl Future<Output = Result<T, CommandError>>,
@@ -94,9 +96,9 @@ impl<'a> LocalGroup<'a> {
         result.map_err(|err| command_error(&self.led, &self.name, err))
     }
 
-    /// Holds a member's request until `poll` returns a value for the group's state. The member
-    /// cannot send heartbeats meanwhile, so the waiting request keeps its session alive. The
-    /// group's rebalance timeout bounds the wait.
+    /// Delays the response to a member's request until `poll`, called with the group's state,
+    /// returns a value. The member cannot send heartbeats while it waits, so this function keeps
+    /// the member's session alive. The group's rebalance timeout bounds the wait.
     pub(super) async fn park<T>(
         &self,
         member: &MemberId,

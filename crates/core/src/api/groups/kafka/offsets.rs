@@ -220,8 +220,9 @@ struct Found {
     partition: PartitionId,
 }
 
-/// Authorizes and looks up each partition, in order. If one is unknown, refreshes the metadata
-/// once: reporting no offset for a new topic would make a consumer reset its position.
+/// Authorizes and looks up each partition, in order. If a partition is unknown, refreshes the
+/// metadata once in case the topic is new. Otherwise a consumer could be told that it has no
+/// committed offset, and would reset its position.
 async fn resolve<T>(
     group: &LocalGroup<'_>,
     operation: Operation,

@@ -65,8 +65,8 @@ impl Membership {
         Self { session, group, member, subscription, revision: 0, epoch: 0, session_timeout_ms: 0 }
     }
 
-    /// Builds the next heartbeat. `holdings` lists all owned partitions, so omitting a revoked
-    /// partition acknowledges its revocation.
+    /// Builds the next heartbeat. `holdings` lists the partitions that the member still owns.
+    /// Leaving out a revoked partition tells the coordinator that the member has released it.
     pub(super) fn heartbeat(&self, holdings: Option<&BTreeSet<PartitionKey>>) -> Heartbeat {
         let partition = |(topic, partition): &PartitionKey| TopicPartition {
             topic: topic.clone(),
@@ -76,7 +76,8 @@ impl Membership {
         let request = HeartbeatRequest {
             group_id: self.group.clone(),
             member_id: self.member.clone(),
-            // Only the first heartbeat joins, so that an expired member cannot rejoin unnoticed.
+            // A heartbeat with a subscription joins the group, so only the first one has it. A
+            // member whose session has expired then gets an error instead of silently rejoining.
             subscription: (self.revision == 0).then(|| self.subscription.clone()),
             revision: self.revision,
             holdings: listed.map(|partitions| Holdings { partitions }),
@@ -93,8 +94,9 @@ impl Membership {
         self.session_timeout_ms = response.session_timeout_ms;
     }
 
-    /// Commits offsets in the current member epoch. A rejected offset yields `None`, and the next
-    /// heartbeat delivers the assignment change that caused the rejection.
+    /// Commits offsets in the current member epoch. If the coordinator rejects an offset because
+    /// the assignment has changed, that offset's result is `None`. The next heartbeat delivers the
+    /// new assignment.
     pub(super) fn commit(&self, dues: Vec<DueOffset>) -> Commit {
         let commit = |due: &DueOffset| OffsetCommit {
             topic: due.name.0.clone(),

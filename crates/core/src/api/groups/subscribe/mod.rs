@@ -51,12 +51,14 @@ impl Session {
         let permits = (self.admit(Class::Group)?, self.admit(Class::Subscription)?);
         let (responses, stream) = mpsc::channel(RESPONSES_MAX);
         let (joined, join) = oneshot::channel();
-        // Join inside the spawned task, so that a cancelled call still leaves the group.
+        // Join the group inside the spawned task. If this call is cancelled, the task keeps running
+        // and removes the member from the group again.
         Subscriber::new(self.clone(), open, start, responses).spawn(requests, joined, permits);
         let ended = |_| Error::new(ErrorCode::BrokerNotAvailable, "the subscription has ended");
         join.await.map_err(ended)??;
-        // Release a response's reservation when HTTP/2 asks for the next one: it has been sent by
-        // then.
+        // Each response comes with a memory reservation. Keep the reservation until HTTP/2 polls
+        // the stream for the following response, which shows that the earlier response has been
+        // sent.
         Ok(unfold(
             (stream, None),
             |(mut stream, memory): (mpsc::Receiver<Sent>, Option<Reservation>)| async {

@@ -40,13 +40,14 @@ impl OwnedPartition {
         }
     }
 
-    /// Whether `assigned` is this same assignment, with the same topic id and assignment epoch.
+    /// Whether `assigned` describes the assignment that `self` tracks: it has the same topic id and
+    /// was made in the same group epoch.
     pub(super) fn is(&self, assigned: &AssignedPartition) -> bool {
         (self.granted, &self.topic_id) == (assigned.granted_epoch, &assigned.topic_id)
     }
 
-    /// Sets the start offset. Reading waits until it is committed, so that the partition's next
-    /// owner cannot start later and skip records.
+    /// Sets the offset at which reading starts. No records are read until this offset is committed.
+    /// Otherwise the partition's next owner could choose a later start offset and skip records.
     pub(super) fn begin(&mut self, start: i64) {
         self.progress.get_or_insert_with(|| Progress::new(start, false));
     }
@@ -123,14 +124,14 @@ impl OwnedPartition {
         self.progress.as_ref().map_or(0, |progress| progress.outstanding.len())
     }
 
-    /// The offset to commit, if any: the first unacknowledged offset, when it is above the
-    /// committed one.
+    /// The first unacknowledged offset, if it is above the committed offset and so needs to be
+    /// committed.
     pub(super) fn due(&self) -> Option<i64> {
         self.progress.as_ref()?.due()
     }
 
-    /// Records a successful commit. Ignores it if `granted` is the epoch of an earlier assignment
-    /// of this partition.
+    /// Records a successful commit. `granted` is the group epoch of the assignment under which the
+    /// commit was made. A commit from an earlier assignment of this partition is ignored.
     pub(super) fn commit(&mut self, granted: u32, offset: i64) {
         if let Some(progress) = self.progress.as_mut().filter(|_| self.granted == granted) {
             progress.committed = progress.committed.max(offset);
@@ -141,7 +142,7 @@ impl OwnedPartition {
 /// The delivery progress of one partition.
 ///
 /// Invariants:
-/// - `outstanding` holds offsets below `sent_end`, `pending` records at or above it.
+/// - Offsets in `outstanding` are below `sent_end`. Records in `pending` are at or above it.
 /// - `committed` never decreases.
 #[derive(Debug)]
 struct Progress {
@@ -179,7 +180,8 @@ impl Progress {
         self.pending.extend(read.records);
         self.pending_end = read.next_offset;
         if self.pending.is_empty() {
-            // The range held no records, for example after compaction, so skip it.
+            // The chunk has no records, for example because compaction removed them. Treat its
+            // offsets as sent.
             self.sent_end = self.sent_end.max(self.pending_end);
         }
     }
@@ -217,8 +219,8 @@ impl Progress {
         offsets.iter().filter(|offset| self.outstanding.remove(offset)).count()
     }
 
-    /// The offset to commit, if any: the first unacknowledged offset, when it is above the
-    /// committed one.
+    /// The first unacknowledged offset, if it is above the committed offset and so needs to be
+    /// committed.
     fn due(&self) -> Option<i64> {
         let done = self.outstanding.first().copied().unwrap_or(self.sent_end);
         (done > self.committed).then_some(done)

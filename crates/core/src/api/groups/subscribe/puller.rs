@@ -75,9 +75,10 @@ pub(super) struct Source {
 /// A handle to the task that reads a partition. Dropping it aborts the task.
 #[derive(Debug)]
 pub(super) struct Puller {
-    /// A unique id, by which the subscriber discards chunks from an earlier reading task of the
-    /// same partition. The assignment epoch cannot serve as this id: a partition can be revoked and
-    /// assigned again in the same epoch, and then restart at another offset.
+    /// The unique id of this reading task. The subscription uses it to discard chunks from an
+    /// earlier task for the same partition. The group epoch cannot serve as the id, because a
+    /// partition can be revoked and assigned again within one epoch, and then restart at another
+    /// offset.
     pub(super) number: u64,
     /// The subscription adds one permit to this semaphore for each chunk of records that it wants
     /// the task to read.
@@ -129,7 +130,7 @@ impl Source {
                 let first = self.start_offset().await;
                 let offset = first.as_ref().ok().copied();
                 let is_sent = chunks.send(chunk(first.map(Read::Begins))).await.is_ok();
-                // After an error, the task ends whether or not the subscriber receives it.
+                // Stop if looking up the start offset failed, or if the subscription has ended.
                 let Some(offset) = offset.filter(|_| is_sent) else { return };
                 offset
             }
@@ -150,7 +151,8 @@ impl Source {
         }
     }
 
-    /// Resolves the start policy for a partition that has no committed offset.
+    /// Looks up where to start in a partition that has no committed offset: at the earliest offset,
+    /// at the latest, or at a time, as the client requested.
     async fn start_offset(&self) -> Result<i64, Error> {
         let (topic, partition) = &self.partition;
         loop {
@@ -176,8 +178,8 @@ impl Source {
             if let Some(reservation) = self.try_reserve(read.encoded_len()) {
                 return Ok((read, reservation));
             }
-            // There is no room to buffer the records. Drop them and read them again once there is,
-            // so that this task holds no memory while it waits.
+            // The subscription has no room to buffer these records. Drop them, so that this task
+            // holds no memory while it waits for room, and read them again afterwards.
             drop(read);
             let mut reservation = self.reserve().await?;
             let read = self.read(next, reservation.memory.bytes(), 0).await?;
@@ -195,7 +197,8 @@ impl Source {
         (memory.bytes() >= bytes).then_some(ChunkMemory { memory, _permit: permit })
     }
 
-    /// Waits for a chunk permit, then reserves as much memory as is available for one chunk.
+    /// Waits until the subscription may buffer another chunk. Then reserves memory for a full
+    /// chunk, or less if the memory budget is low.
     async fn reserve(&self) -> Result<ChunkMemory, Error> {
         let permit = Arc::clone(&self.chunk_permits).acquire_owned().await;
         let permit = permit

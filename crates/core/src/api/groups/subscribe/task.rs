@@ -1,5 +1,5 @@
-//! The task of one subscription: follows the assignment, sends records as credit allows, and
-//! commits acknowledged offsets.
+//! The task that runs one subscription. It follows changes to the assignment, sends as many records
+//! as the client has asked for (its flow-control credit), and commits acknowledged offsets.
 //!
 //! The event loop never blocks on the client or on a leader. A slow client or a leaderless
 //! partition must not delay the next heartbeat.
@@ -32,7 +32,8 @@ use crate::limits;
 /// The interval between commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The initial retry delay for a commit that a starting or revoked partition is waiting for. It
+/// The first delay before retrying an urgent commit. A commit is urgent if a newly assigned
+/// partition cannot be read, or a revoked one cannot be released, until it succeeds. The delay
 /// doubles up to `COMMIT_INTERVAL`.
 const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -133,7 +134,8 @@ impl Subscriber {
         }
     }
 
-    /// Runs the subscription in a task of its own, which holds `permits`.
+    /// Spawns a task that runs the subscription. The task holds `permits`, which count the
+    /// subscription against the broker's concurrency limits.
     #[inline(never)]
     pub(super) fn spawn(
         self,
@@ -145,7 +147,7 @@ impl Subscriber {
         tokio::spawn(async move {
             let _permits = permits;
             if let Err(error) = self.run(requests, joined).await {
-                // The client may have disconnected.
+                // Ignore a failed send, which means that the client has disconnected.
                 let _ = responses.send((Err(error), None)).await;
             }
         });
@@ -172,7 +174,8 @@ impl Subscriber {
                 if rejected {
                     return Ok(());
                 }
-                // The join may have succeeded despite the error, so leave the group below.
+                // The join may have succeeded despite the error, so go on to remove the member from
+                // the group.
                 Ok(())
             }
         };
@@ -185,7 +188,8 @@ impl Subscriber {
         {
             self.record_commit(done);
         }
-        // Leaving has its own timeout, so that a stuck commit does not delay the rebalance.
+        // The request to leave the group has its own timeout. It is then sent even if the commit
+        // timed out, so the rebalance is not delayed.
         match timeout(RELEASE_TIMEOUT, self.membership.leave()).await {
             Ok(Ok(())) => {}
             // The session timeout will remove the member instead.
@@ -199,8 +203,9 @@ impl Subscriber {
         ended
     }
 
-    /// Waits until every partition has a start offset to commit. Without one, the next stream would
-    /// apply its start policy again and skip the records that were written in between.
+    /// Waits until the start offset of every partition has been looked up, so that it can be
+    /// committed. Otherwise the next subscription would look up the start offset again. With a
+    /// start position of "latest", it would skip the records that were written in between.
     async fn await_start_offsets(&mut self) {
         while self.held.values().any(OwnedPartition::is_starting) {
             let Some(chunk) = self.chunks.recv().await else { return };
@@ -260,8 +265,8 @@ impl Subscriber {
             () = sleep_until(overdue.unwrap_or_else(Instant::now)), if overdue.is_some() => {
                 Event::Overdue
             }
-            // Only wait until the response channel has room. `send` reserves a slot again once it
-            // has chosen what to send.
+            // Reserve a slot in the response channel only to learn that there is room, and drop the
+            // slot at once. `send` reserves its own slot when it has chosen what to send.
             _ = responses.reserve(), if full => Event::Writable,
             Some(chunk) = chunks.recv(), if !full => Event::Chunk(chunk),
         }
@@ -279,7 +284,8 @@ impl Subscriber {
         let until = Instant::now() + RELEASE_TIMEOUT;
         let known = std::mem::take(&mut self.held);
         let known = known.into_iter().map(|(name, held)| (name, Revoking { held, until }));
-        // A revoked partition may be assigned again before it has been released.
+        // Check the partitions that are being revoked (`leaving`) too, because the coordinator may
+        // have assigned one of them to this member again.
         for (name, was) in known.chain(std::mem::take(&mut self.leaving)).collect::<Vec<_>>() {
             match wanted.get(&name) {
                 Some(assigned) if was.held.is(assigned) => {
@@ -370,8 +376,8 @@ impl Subscriber {
                     let held = Some(held).filter(counts);
                     self.outstanding -= held.map_or(0, |held| held.acknowledge(&offsets));
                 } else if let Some(held) = self.find(&name).filter(counts) {
-                    // Records acknowledged before the partition is released need not be
-                    // redelivered.
+                    // The partition is being revoked. Still record the acknowledgements, so that
+                    // the next owner does not receive these records again.
                     held.acknowledge(&offsets);
                 }
                 Ok(())
@@ -447,7 +453,8 @@ impl Subscriber {
             return Ok(());
         }
         if chunk.read.is_err() && self.leaving.remove(&chunk.partition).is_some() {
-            // Don't fail the stream for a partition that is being revoked anyway.
+            // The read failed, but the partition is being revoked anyway. Release it now instead of
+            // failing the stream.
             self.send_heartbeat();
             return Ok(());
         }
