@@ -33,7 +33,6 @@ impl ProducerIds {
     /// After a restore from backup or an unsafe recovery, the controller can assign a block of ids
     /// that was already used. To make a repeated id unlikely, each block gets random high bits from
     /// `entropy`.
-    /// `entropy`.
     pub(crate) async fn take(
         &self,
         cluster: &Cluster,
