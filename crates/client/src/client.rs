@@ -47,8 +47,8 @@ impl Client {
         ConsumerBuilder::new(Arc::clone(&self.cluster), group.into())
     }
 
-    /// Returns a builder for a runner: a managed consumer that joins `group` and calls `handler`
-    /// for each record in `topics`.
+    /// Returns a builder for a runner. A runner joins the consumer group `group`, calls `handler`
+    /// for each record in `topics`, and retries the calls that fail.
     pub fn run<T: IntoTopicName>(
         &self,
         group: impl Into<String>,

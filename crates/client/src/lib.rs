@@ -74,9 +74,9 @@
 //!   `max.poll.interval.ms` is off by default.
 //!
 //! Consumers and readers keep one fetch stream open per partition. The leader pushes committed
-//! batches as far as the client's flow-control credit allows. The client verifies checksums and
-//! checks that offsets are contiguous. It also sends the leader epoch of its position, so that the
-//! leader can detect log truncation (KIP-320).
+//! batches, up to a number of bytes that the client allows. The client verifies checksums and
+//! checks that offsets are contiguous. It also sends the leader epoch of the last record that it
+//! read, so that the leader can detect log truncation (KIP-320).
 //!
 //! # Errors
 //!

@@ -92,9 +92,10 @@ impl Admin {
         response.await.map(|_| ())
     }
 
-    /// Rebalances replicas across the live brokers that are not draining, and returns the plan. It
-    /// evens out replica counts as far as racks allow, then log sizes, then preferred leaders. The
-    /// moves run in the background, as with [`Admin::move_partitions`].
+    /// Rebalances replicas across the live brokers that are not draining, and returns the plan. The
+    /// plan first evens out the number of replicas per broker, as far as rack awareness allows. It
+    /// then evens out disk usage, and finally preferred leaders. The moves run in the background,
+    /// as with [`Admin::move_partitions`].
     ///
     /// # Errors
     /// If no broker can serve the request.

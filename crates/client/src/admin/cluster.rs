@@ -44,7 +44,8 @@ pub struct BrokerDescription {
     /// The number of partitions with a replica on this broker. This includes internal partitions,
     /// and replicas that are still moving to another broker.
     pub replicas: u32,
-    /// The software that the broker ran when it last registered. Older versions don't report it.
+    /// The software version and build that the broker reported when it last registered with the
+    /// cluster. `None` if the broker is too old to report them.
     pub software: Option<BrokerSoftware>,
     /// The address that clients connect to.
     pub address: String,

@@ -44,14 +44,16 @@ impl Admin {
             .unwrap_or_else(|| Err(Error::protocol(ANY_BROKER, "it lacks the request's result")))
     }
 
-    /// Sends a metadata change to the controller, and retries the items that fail with a retriable
-    /// error. Any broker can forward the request, so this tries them in turn and follows redirects.
-    /// It never asks two brokers at once: the slower one would find the change already made, and
-    /// reject it.
+    /// Sends a metadata change to the controller. The request can hold several items, such as
+    /// topics. Items that fail with a retriable error are sent again.
     ///
-    /// `items` is the number of items, such as topics, in the request. `call` sends the items with
-    /// the given indexes, and `read` converts one item's result. The second argument of `read` is
-    /// true if an earlier attempt got no response, and so may already have made the change.
+    /// Any broker can forward the request, so the client tries the brokers in turn and follows
+    /// redirects. It never asks two brokers at once: the slower request would be rejected because
+    /// the change was already made.
+    ///
+    /// `items` is the number of items. `call` sends the items with the given indexes. `read`
+    /// converts one item's result. Its second argument is true if an earlier attempt got no
+    /// response, and so may already have made the change.
     pub(super) async fn at_controller<R, T>(
         &self,
         items: usize,

@@ -51,9 +51,9 @@ pub struct GroupDescription {
     pub coordinator: Option<LeaderInfo>,
     /// The members, ordered by member id.
     pub members: Vec<MemberDescription>,
-    /// The group's partitions, sorted. A partition is listed if it has a committed offset, is
-    /// assigned to a member, or was added to a topic and received records while the group had no
-    /// members.
+    /// The group's partitions, sorted. The list has every partition that has a committed offset or
+    /// is assigned to a member. It also has partitions that were created and received records while
+    /// the group had no members.
     pub partitions: Vec<GroupPartition>,
 }
 
@@ -85,8 +85,8 @@ pub struct MemberDescription {
 pub struct OwnedPartition {
     /// The partition.
     pub partition: TopicPartition,
-    /// The epoch in which the coordinator assigned the partition to the member. It tells this
-    /// assignment apart from earlier assignments of the same partition.
+    /// The epoch in which the coordinator assigned the partition to the member. It changes if the
+    /// partition is assigned again, for example after an offset reset.
     pub granted_epoch: u32,
     /// Whether the coordinator has revoked the partition and is waiting for the member to release
     /// it.
@@ -103,8 +103,8 @@ pub struct GroupPartition {
     pub member: Option<String>,
     /// The committed offset.
     pub committed: Option<CommittedOffset>,
-    /// The consumer lag, or an error if the lookup at the partition's leader failed. `None` if the
-    /// owner has not committed its initial position yet.
+    /// The consumer lag, or an error if the partition's leader could not report its offsets. `None`
+    /// if a member owns the partition but has not committed an offset for it yet.
     pub lag: Option<Result<GroupLag, Error>>,
 }
 
@@ -120,8 +120,8 @@ pub struct GroupLag {
     /// The number of records that retention or an operator deleted before the group committed their
     /// offsets.
     pub deleted_records: u64,
-    /// The age of the first record at or after the committed offset, by its append time. Zero if
-    /// the group has caught up, and `None` if retention has deleted that record.
+    /// The time lag: how long ago the leader appended the first record at or after the committed
+    /// offset. Zero if the group has caught up, and `None` if retention has deleted that record.
     pub time: Option<Duration>,
 }
 

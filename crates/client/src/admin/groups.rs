@@ -69,16 +69,17 @@ impl Admin {
 
     /// Fills in the lag of each partition.
     async fn fill_lag(&self, partitions: &mut [GroupPartition]) {
-        // A partition with no committed offset and no owner was added while the group had no
-        // members. The group will read it from the start, so measure its lag from there.
+        // Skip partitions whose owner has not committed an offset yet. A partition with neither an
+        // owner nor a committed offset was created while the group had no members. The group will
+        // read it from the start, so its lag is measured from there.
         let is_measured = |it: &&mut GroupPartition| it.committed.is_some() || it.member.is_none();
         let partitions: Vec<_> = partitions.iter_mut().filter(is_measured).collect();
         let mut items = Vec::new();
         for partition in &partitions {
             let next = partition.committed.as_ref().map_or(Offset::ZERO, |it| it.offset);
-            // Look up the append time of the group's next record before the high watermark. In the
-            // opposite order, a record appended between the two lookups would give the group a time
-            // lag although it lags by zero records.
+            // The order matters: first look up when the group's next record was appended, and then
+            // the high watermark. Otherwise, if a record arrived between the two lookups, the group
+            // would appear to lag in time but by zero records.
             let asked = [OffsetAt::Offset(next), OffsetAt::Earliest, OffsetAt::Latest];
             items.extend(asked.map(|at| (partition.partition.clone(), at)));
         }
@@ -170,8 +171,8 @@ impl Admin {
         let items = wanted.iter().map(|(partition, position)| {
             let at = match position {
                 Position::Earliest => OffsetAt::Earliest,
-                // For an explicit offset, look up the high watermark too, so that the code below
-                // can reject an offset beyond it.
+                // An explicit offset needs no lookup, but must not exceed the high watermark. Look
+                // up the high watermark, so that the code below can check that.
                 Position::Latest | Position::Offset(_) => OffsetAt::Latest,
                 Position::Timestamp(time) => OffsetAt::Timestamp(*time),
             };
@@ -240,8 +241,8 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// Deletes a group and its committed offsets. If a retry finds that the group does not exist,
-    /// the deletion counts as successful, because the lost earlier attempt may have deleted it.
+    /// Deletes a group and its committed offsets. If a response is lost and the retry finds that
+    /// the group does not exist, the group counts as deleted.
     ///
     /// # Errors
     /// If the group does not exist or has members, or its coordinator is unreachable.

@@ -36,15 +36,16 @@ pub struct Health {
     pub controller: Option<BrokerId>,
     /// The brokers that are down or unreachable.
     pub dead_brokers: Vec<BrokerId>,
-    /// The state of each dead broker's replicas. Empty if an older broker served this request.
+    /// For each dead broker, the progress of rebuilding its replicas elsewhere. Empty if the broker
+    /// that served this request is too old to report it.
     pub outages: Vec<BrokerOutage>,
     /// How long a broker can be down before its replicas are rebuilt on other brokers. Zero
     /// disables rebuilding. `None` if no broker is down, or the controller was unreachable.
     pub rebuild_after: Option<Duration>,
     /// The brokers that reject produce requests because their disk is nearly full.
     pub low_on_space: Vec<BrokerId>,
-    /// The brokers whose wall clock differs from the majority's by more than an hour. They use the
-    /// majority's time instead.
+    /// The brokers whose wall clock is more than an hour away from the time that a majority of the
+    /// brokers agree on. These brokers use the agreed time instead of their own clock.
     pub clocks_off: Vec<BrokerId>,
     /// Pairs of brokers that can connect in only one direction.
     pub one_way_links: Vec<OneWayLink>,
@@ -60,8 +61,8 @@ pub struct Health {
     pub under_replicated_count: u32,
 }
 
-/// A pair of brokers that can connect in only one direction: `to` can connect to `from`, but not
-/// the reverse.
+/// A pair of brokers that can connect in only one direction: broker `from` cannot connect to broker
+/// `to`, although `to` can connect to `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OneWayLink {
@@ -87,8 +88,8 @@ pub struct BrokerOutage {
     pub draining: bool,
     /// The number of replicas assigned to the broker.
     pub replicas: u32,
-    /// The number of partitions whose replica is still being moved off this broker: the partition
-    /// was reassigned, but the broker has not been removed from its Raft group yet.
+    /// The number of replicas that are still moving off this broker. Their partitions were
+    /// reassigned, but the broker is still a member of those partitions' Raft groups.
     pub moving: u32,
     /// The brokers on which the dead broker's replicas would be rebuilt, each with the number of
     /// replicas that it would receive.

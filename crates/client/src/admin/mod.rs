@@ -181,8 +181,8 @@ impl Admin {
         Ok(leader.ok_or_else(leaderless)?.address.to_string())
     }
 
-    /// Updates the cached leader from the redirect in `error`, or else refreshes the topic's
-    /// metadata.
+    /// Finds the partition's new leader after a request failed with `error`. Caches the leader that
+    /// the error names if it is newer, and otherwise refreshes the topic's metadata.
     async fn refresh_leader(&self, partition: &TopicPartition, error: &Error) {
         let metadata = self.cluster.metadata();
         let hint = match error {

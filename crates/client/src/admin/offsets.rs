@@ -34,8 +34,9 @@ pub enum OffsetAt {
 pub struct ListedOffset {
     /// The offset.
     pub offset: Offset,
-    /// The record's timestamp for [`OffsetAt::Timestamp`], or the time when the leader appended it
-    /// for [`OffsetAt::Offset`]. `None` if there is no record at the offset.
+    /// For an [`OffsetAt::Timestamp`] lookup, the record's own timestamp. For an
+    /// [`OffsetAt::Offset`] lookup, the time when the leader appended the record. `None` if there
+    /// is no record at the offset.
     pub timestamp: Option<Timestamp>,
 }
 

@@ -96,8 +96,8 @@ impl From<v1::ReplicaRaft> for ReplicaDescription {
 }
 
 impl Admin {
-    /// Transfers the leadership of each partition to the given broker, or with `None` to a live
-    /// replica that the current leader picks. Returns the new leaders.
+    /// Transfers the leadership of each partition to the given broker, and returns the new leaders.
+    /// If the broker is `None`, the current leader picks a live replica.
     pub async fn transfer_leaders(
         &self,
         items: impl IntoIterator<Item = (TopicPartition, Option<BrokerId>)>,

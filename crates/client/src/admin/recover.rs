@@ -9,12 +9,13 @@ use super::decode::{offset, topic_name};
 use super::{Admin, admin};
 use crate::Error;
 
-/// How much longer the client waits than the timeout that it sends to the broker, so that the
-/// broker times out first and can report partial results.
+/// The extra time that the client waits, on top of the timeout in its recovery request. The broker
+/// thus times out first, and can report partial results.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// The result of an unsafe recovery, which restarts Raft groups that have lost their quorum from a
-/// surviving replica. After a dry run, it describes what would be done.
+/// The result of an unsafe recovery. The recovery takes Raft groups that have lost their quorum,
+/// and restarts each from one surviving replica. After a dry run, this describes what would be
+/// done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnsafeRecovery {
@@ -56,8 +57,9 @@ impl Admin {
     /// If `partitions` is empty, recovers every Raft group that needs it, including the metadata.
     ///
     /// # Errors
-    /// If that broker does not respond, any broker can still reach a `lost` one, or another
-    /// surviving broker rejects the recovery. In the last two cases, nothing is recovered.
+    /// If the broker at `address` does not respond. Also if some broker can still reach one of the
+    /// `lost` brokers, or if another surviving broker rejects the recovery. In these two cases,
+    /// nothing is recovered.
     pub async fn unsafe_recover_at(
         &self,
         address: &str,

@@ -15,12 +15,13 @@ use crate::Error;
 pub struct ScrubReport {
     /// The number of bytes verified.
     pub bytes: u64,
-    /// Corruption that was repaired immediately.
+    /// One line for each corruption that the broker repaired immediately.
     pub mended: Vec<String>,
     /// Corruption that took the replica out of service. The replica does not take part in its Raft
     /// group until it is repaired.
     pub stepped_out: Vec<String>,
-    /// Corruption that remains, because no other replica could supply the data yet.
+    /// One line for each corruption that is not repaired yet, because no other replica could supply
+    /// an intact copy of the data.
     pub left: Vec<String>,
 }
 

@@ -44,7 +44,8 @@ impl Admin {
         self.request_replication_factor(topic, factor, true).await
     }
 
-    /// Returns the value of every topic config for topics that don't set it themselves.
+    /// Returns the default value of every topic config. A default applies to each topic that does
+    /// not set the config itself.
     ///
     /// # Errors
     /// If no broker responds, or with `UNSUPPORTED` if all brokers are too old for this call.
@@ -124,9 +125,10 @@ fn client(channel: Channel) -> TopicAdminServiceClient<Channel> {
     TopicAdminServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
-/// Counts the `UNIMPLEMENTED` responses to one request.
+/// Counts how many brokers were too old to serve one request, and so responded with
+/// `UNIMPLEMENTED`.
 ///
-/// During a rolling upgrade, only some brokers have this service, so the client tries the next
+/// During a rolling upgrade, only some brokers support the request, so the client tries the next
 /// broker. When the count reaches the number of known brokers, the request fails with `UNSUPPORTED`
 /// instead of being retried until it times out.
 struct OldBrokers {

@@ -211,8 +211,8 @@ impl Admin {
     ///
     /// Any broker can serve this request from its own copy of the metadata. A response can
     /// therefore be slightly stale, and even older than the previous response. To wait for a
-    /// change, poll for its expected result: a topic that looks settled may not show the change
-    /// yet.
+    /// change, poll until the description shows its expected result. A topic that shows no
+    /// reassignment in progress may come from a broker that has not seen the change yet.
     ///
     /// # Errors
     /// If no broker responds.
@@ -246,8 +246,8 @@ impl Admin {
     /// # Errors
     /// If the topic does not exist, or no broker responds.
     pub async fn describe_topic(&self, topic: &TopicName) -> Result<TopicDescription, Error> {
-        // A broker with stale metadata may not know a new topic yet. So first refresh the client's
-        // metadata, which asks several brokers.
+        // A broker with stale metadata may report a new topic as unknown. So first check that the
+        // topic exists with a metadata refresh, which asks several brokers.
         self.cluster.refresh(topic, None).await?;
         let mut backoff = Backoff::long();
         let deadline = Instant::now() + Duration::from_secs(1);

@@ -20,8 +20,8 @@ const FRAME_BYTES_MAX: u32 = 128 << 10;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The size limit of messages that carry batches: the largest batch that a topic can allow (16
-/// MiB), plus the rest of a fetch response.
+/// The size limit of gRPC messages that carry record batches. It fits the largest batch that a
+/// topic can allow (16 MiB), plus the other contents of a fetch response.
 pub(crate) const BATCH_MESSAGE_BYTES_MAX: usize = 25 << 20;
 /// The size limit of gRPC responses that carry no record batches.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;

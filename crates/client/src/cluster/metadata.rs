@@ -24,8 +24,9 @@ pub(crate) struct TopicMetadata {
     /// The topic's `max.message.bytes`, if a broker has reported it.
     pub(crate) batch_bytes_max: Option<usize>,
     create_time_ms: i64,
-    /// Set when a broker has rejected this topic id. A different topic with the same name then
-    /// replaces this entry even if its creation time is older.
+    /// Set when a broker did not recognize this topic's id, so the topic may have been re-created.
+    /// If a broker then describes a topic with the same name and a different id, that topic
+    /// replaces this entry, whatever its creation time.
     is_suspect: bool,
     leaders: Vec<Option<Leader>>,
 }
@@ -69,8 +70,11 @@ impl Metadata {
     }
 
     /// Records that a broker did not recognize this topic id. Either that broker's metadata is
-    /// stale, or the topic was re-created. The next description with a different id then replaces
-    /// the cached topic, even if clock skew gave the new topic an older creation time.
+    /// stale, or the topic was re-created.
+    ///
+    /// If a broker later describes the topic with a different id, the cache accepts that
+    /// description. It does not compare creation times, because clock skew can make a re-created
+    /// topic look older.
     pub(crate) fn mark_topic_suspect(&self, topic: &TopicName, id: &str) {
         if let Some(entry) =
             self.known.locked().topics.get_mut(topic).filter(|entry| entry.id == id)
@@ -91,10 +95,12 @@ impl Metadata {
         known.brokers = named.map(|broker| (broker.id, broker.address.clone())).collect();
     }
 
-    /// Merges a broker's description of a topic into the cache. If the cache has a different topic
-    /// of the same name (the topic was re-created), it keeps the one created later, unless a broker
-    /// has rejected the cached topic's id. For each partition, it keeps the leader with the higher
-    /// leader epoch.
+    /// Merges a broker's description of a topic into the cache. For each partition, the cache keeps
+    /// the leader with the higher leader epoch.
+    ///
+    /// If the topic was re-created, the cached and the described topic have different ids, and the
+    /// one created later wins. The exception is a cached topic whose id a broker did not recognize:
+    /// it is always replaced.
     pub(crate) fn update_topic(&self, topic: &TopicName, described: v1::TopicDescription) {
         let mut known = self.known.locked();
         let Cache { brokers, topics, .. } = &mut *known;

@@ -1,8 +1,9 @@
 //! The client's connections to brokers, and its cache of cluster metadata.
 //!
 //! There are three ways to send a request. [`Cluster::request`] calls one broker.
-//! [`Cluster::request_any`] hedges a read across brokers. [`Cluster::request_in_turn`] fails over
-//! from one broker to the next, for requests that must not run concurrently.
+//! [`Cluster::request_any`] is for reads: if one broker is slow, it also asks the next, and uses
+//! the first response. [`Cluster::request_in_turn`] fails over from one broker to the next, for
+//! requests that must not run concurrently.
 
 mod channel;
 mod failover;
@@ -42,8 +43,8 @@ pub(crate) const ANY_BROKER: &str = "any";
 /// How long to wait for a broker before sending the same request to the next one as well.
 const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
-/// If the first response comes from a broker that is not ready, its metadata may be stale. The
-/// client then waits this long for a response from a ready broker.
+/// How long to wait for a better response after one from a broker that says it is not ready. Such a
+/// broker's metadata may be stale, so the client prefers a response from a ready broker.
 const READY_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of a [`crate::ClientBuilder`].
@@ -146,8 +147,8 @@ impl Cluster {
         }
     }
 
-    /// Describes the cluster, retrying for up to `within` while brokers respond but cannot serve
-    /// yet.
+    /// Describes the cluster. If the brokers respond that they are still starting, or that the
+    /// cluster has not formed yet, retries for up to `within`.
     async fn describe_formed(&self, within: Duration) -> Result<DescribeClusterResponse, Error> {
         let deadline = Instant::now() + within;
         let mut last_rejection = None;
@@ -238,9 +239,11 @@ impl Cluster {
         Err(error)
     }
 
-    /// Sends a request to one broker, and to another whenever an attempt fails or is slow. Returns
-    /// the first response or non-retriable error. A response from a broker that is not ready may be
-    /// stale, so it is used only if no ready broker responds.
+    /// Sends a request to one broker, and also to the next one whenever an attempt fails or is
+    /// slow. Returns the first response or non-retriable error.
+    ///
+    /// A broker can mark its response with a "not ready" header, which means that its metadata may
+    /// be stale. Such a response is used only if no ready broker responds.
     pub(crate) async fn request_any<T, F>(
         &self,
         within: Duration,

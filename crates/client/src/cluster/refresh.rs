@@ -25,12 +25,13 @@ const PARALLEL_REQUESTS: usize = 3;
 const GRACE: Duration = Duration::from_millis(20);
 /// How long a metadata refresh waits for each broker to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The delays between lookups of a topic or partition that brokers report as unknown. The brokers'
-/// metadata may not include it yet if it was just created.
+/// The delays before the client looks up a topic or partition again after brokers reported it as
+/// unknown. A topic or partition that was just created may not be in their metadata yet.
 const UNKNOWN_RETRIES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(200)];
 
-/// The pause between metadata refreshes, as a multiple of the last refresh's duration. It limits
-/// the load when many clients refresh large topics on a busy cluster.
+/// After a metadata refresh, the client pauses for this many times the refresh's duration before it
+/// starts another. The pause limits the load when many clients refresh large topics on a busy
+/// cluster.
 const COOLDOWN_FACTOR: u32 = 4;
 const COOLDOWN_MAX: Duration = Duration::from_millis(500);
 
@@ -84,8 +85,9 @@ impl Cluster {
         self.topic(topic).await
     }
 
-    /// Returns the metadata of the partition's topic, and checks that the partition exists. If it
-    /// does not, refreshes and retries, because the partition may have just been added.
+    /// Returns the metadata of the partition's topic, and checks that the partition exists. A
+    /// missing partition may have just been added, so this refreshes the metadata a few times
+    /// before it fails.
     pub(crate) async fn topic_of(
         self: &Arc<Self>,
         partition: &TopicPartition,

@@ -163,10 +163,10 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Makes the consumer leave the group if the application has unprocessed records and marks none
-    /// of them as processed for this long. This detects a hung application, like Kafka's
-    /// `max.poll.interval.ms`. Use it only if the application calls [`Consumer::mark`]. By default,
-    /// there is no deadline.
+    /// Sets a deadline that detects a hung application, like Kafka's `max.poll.interval.ms`. If the
+    /// application has unprocessed records and marks none of them as processed for this long, the
+    /// consumer leaves the group. Use it only if the application calls [`Consumer::mark`]. By
+    /// default, there is no deadline.
     pub fn processing_deadline(mut self, within: Option<Duration>) -> Self {
         self.config.processing_deadline = within;
         self
@@ -240,8 +240,8 @@ impl ConsumerBuilder {
         Ok(())
     }
 
-    /// Returns how long a rebalance listener may wait for records that are still being processed
-    /// when their partitions are revoked. This is half of the rebalance timeout.
+    /// Returns how long a rebalance listener may wait for the application to finish processing the
+    /// records of revoked partitions. This is half of the rebalance timeout.
     pub(crate) fn drain_timeout(&self) -> Duration {
         self.config.rebalance_timeout / 2
     }

@@ -103,8 +103,8 @@ impl Core {
         }
     }
 
-    /// Returns whether the consumer still owns the commit's partition, with no reassignment or
-    /// offset reset since it read the records.
+    /// Returns whether `commit` is still valid: the consumer owns its partition, and the partition
+    /// has not been reassigned or had its offset reset since the records were read.
     fn owns(&self, commit: &Commit) -> bool {
         let Commit { cursor, .. } = commit;
         self.is_assigned(&cursor.partition, cursor.granted_epoch)

@@ -43,9 +43,9 @@ struct State {
     /// the latest heartbeat response.
     target: Option<Arc<TargetAssignment>>,
     owned: BTreeMap<TopicPartition, Arc<Cursor>>,
-    /// The assignment epoch and last committed position of each partition that this member has
-    /// released. The member keeps them because the coordinator may hand the partition back with an
-    /// outdated committed offset.
+    /// For each partition that this member has released: the epoch in which it was assigned, and
+    /// the last position that the member committed. The coordinator may hand the partition back
+    /// with an outdated committed offset. The member then resumes from this position instead.
     released: BTreeMap<TopicPartition, (u32, FetchPosition)>,
     events: mpsc::UnboundedSender<Event>,
     /// Whether the application has called `partition_streams`.
@@ -67,12 +67,13 @@ pub(super) struct Changes {
     pub(super) revision: u64,
     /// The revoked partitions, which have stopped delivering records.
     pub(super) revoked: Vec<Arc<Cursor>>,
-    /// The partitions that the coordinator assigned again in a new epoch, because another member
-    /// owned them in between or their offsets were reset. The rebalance listener is told that they
-    /// were lost.
+    /// The partitions whose assignment to this member is no longer valid: another member has owned
+    /// them in the meantime, or their offsets were reset. The consumer reports them to the
+    /// rebalance listener as lost.
     pub(super) reassigned: Vec<TopicPartition>,
-    /// Whether any partition in `reassigned` is missing from the latest target assignment. The next
-    /// heartbeat must then confirm that this member has released it.
+    /// Whether the member must give up a partition in `reassigned` instead of starting it again,
+    /// because the coordinator no longer assigns it to this member. The next heartbeat must then
+    /// confirm the release.
     pub(super) freed: bool,
 }
 
@@ -114,11 +115,13 @@ impl Core {
 
     /// Stores the member epoch and the target assignment from a heartbeat response.
     ///
-    /// If the coordinator has assigned an owned partition again in a new epoch, as it does after an
-    /// offset reset, this stops commits for the partition immediately instead of leaving that to
-    /// the next reconciliation. Otherwise, records processed before the reset could be committed
-    /// under the new member epoch, and undo the reset. A partition that is merely being revoked can
-    /// still be committed until it is released.
+    /// After an offset reset, the coordinator assigns the partition to the member again, in a new
+    /// epoch. Whenever an owned partition has a new epoch, this method stops its commits
+    /// immediately. Otherwise, the consumer could commit records from before the reset under the
+    /// new member epoch, and undo the reset.
+    ///
+    /// A partition that is only being revoked keeps its epoch, so the member can commit its offset
+    /// until it releases the partition.
     pub(super) fn adopt(&self, member: Member, target: &Arc<TargetAssignment>) {
         let mut state = self.state.locked();
         (state.member, state.target) = (Some(member), Some(Arc::clone(target)));
@@ -153,8 +156,9 @@ impl Core {
         owned.map(|cursor| cursor.partition.clone())
     }
 
-    /// Compares the owned partitions with the target assignment. Stops the revoked partitions and
-    /// removes the lost ones.
+    /// Compares the partitions that the member owns with those that the coordinator wants it to
+    /// own. Stops delivering records from revoked partitions, and drops the partitions that were
+    /// already reassigned.
     pub(super) fn diff_assignment(&self) -> Changes {
         let mut state = self.state.locked();
         let Some(target) = state.target.clone() else { return Changes::default() };
@@ -199,8 +203,9 @@ impl Core {
         owned.into_keys().collect()
     }
 
-    /// Takes ownership of newly assigned partitions. This must use the latest target assignment, or
-    /// else offsets from an outdated assignment would be committed under the new member epoch.
+    /// Takes ownership of newly assigned partitions, and returns their cursors. It must read the
+    /// assignment from the latest heartbeat response. With an older one, the consumer could commit
+    /// outdated offsets under the new member epoch.
     pub(super) fn take(&self) -> Vec<Arc<Cursor>> {
         let mut state = self.state.locked();
         let Some(target) = state.target.clone() else { return Vec::new() };
@@ -232,8 +237,9 @@ impl Core {
         }
     }
 
-    /// Discards a partition's buffered records and position for a seek, by replacing its cursor
-    /// with an empty one. Fails if `old` is no longer the active cursor.
+    /// Prepares a partition for a seek. Replaces its cursor `old` with an empty one, which discards
+    /// the buffered records and the read position. Fails if `old` is no longer the partition's
+    /// active cursor.
     pub(super) fn restart(&self, old: &Arc<Cursor>) -> Result<Arc<Cursor>, Error> {
         let mut state = self.state.locked();
         let owned = state.owned.get_mut(&old.partition).filter(|owned| Arc::ptr_eq(owned, old));
@@ -243,8 +249,8 @@ impl Core {
         };
         *owned = Arc::new(old.again());
         let new = Arc::clone(owned);
-        // The old cursor delivers no more records. Flag it as already having a partition stream, so
-        // that the application is never given one for it.
+        // The application must not get a `PartitionStream` for the old cursor, which delivers no
+        // more records. Setting `has_stream` prevents that.
         old.has_stream.store(true, Ordering::Relaxed);
         if state.streamed {
             state.give_stream(&new);

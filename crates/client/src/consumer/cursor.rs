@@ -38,9 +38,9 @@ enum Phase {
 /// The consumer's state for one owned partition. It is replaced by a new cursor after a seek, or
 /// when the coordinator assigns the partition again.
 ///
-/// One lock covers both delivering records and marking them as processed, so a stopped cursor never
-/// delivers another record. Each record refers to its own cursor, so a record from before a seek
-/// cannot be marked in the new one.
+/// Delivering a record and marking it as processed take the same lock as stopping the cursor, so a
+/// stopped cursor never delivers another record. Each record points to the cursor that delivered
+/// it. Marking a record from before a seek therefore does not affect the new cursor.
 pub(super) struct Cursor {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: String,
@@ -64,11 +64,11 @@ struct State {
     /// The offset at which reading started. There is nothing to commit until the application has
     /// processed records beyond it.
     start: Offset,
-    /// Set from a seek until the application next marks a record as processed, so that a seek alone
-    /// does not move the committed offset.
+    /// True after a seek, until the application marks a record as processed. The new position is
+    /// not committed during that time, so a seek alone does not move the committed offset.
     after_seek: bool,
-    /// The position up to which records were processed before a seek, if it still has to be
-    /// committed.
+    /// Progress from before a seek that still has to be committed: the position up to which the
+    /// application had processed records.
     carried_over: Option<FetchPosition>,
     committed: Option<FetchPosition>,
     high_watermark: Option<Offset>,
@@ -78,8 +78,9 @@ struct State {
     /// be restarted.
     retry: bool,
     fetcher: Option<AbortHandle>,
-    /// The time from which the processing deadline is measured. It resets when the application
-    /// marks a record as processed, or receives a record while it has no unprocessed ones.
+    /// When the application last made progress. The processing deadline (like Kafka's
+    /// `max.poll.interval.ms`) is measured from this time. Marking a record as processed counts as
+    /// progress. So does receiving a record when all earlier ones are processed.
     progress: Instant,
 }
 
@@ -221,8 +222,10 @@ impl Cursor {
     }
 
     /// Returns the leader epoch to commit with `offset`, or `None` if the consumer has not fetched
-    /// that far. This is the epoch of the last fetched batch, which may be newer than the epoch of
-    /// the record before `offset`. Brokers can detect log truncation with either.
+    /// that far.
+    ///
+    /// The result is the epoch of the last fetched batch. The record before `offset` may have an
+    /// older epoch, but brokers can detect log truncation with the newer one too.
     pub(super) fn epoch_before(&self, offset: Offset) -> Option<i32> {
         let fetched = self.state.locked().fetched;
         fetched.epoch.filter(|_| offset <= fetched.offset)
@@ -330,7 +333,8 @@ impl Cursor {
 
     /// Like [`Cursor::take`], but also registers the partition stream's waker.
     pub(super) fn poll_take(self: &Arc<Self>, cx: &Context<'_>) -> Taken {
-        // Register first, so that a record that arrives after the check still wakes the stream.
+        // Register the waker before checking for a record. A record that arrives just after the
+        // check then still wakes the stream.
         self.waker.register(cx.waker());
         self.take().0
     }
@@ -387,8 +391,8 @@ impl State {
         }
     }
 
-    /// Once all buffered records are delivered, advances the position past any following offsets
-    /// whose records were removed by compaction.
+    /// Advances the delivery position to the fetch position, if all buffered records are delivered.
+    /// This skips offsets that have no record, for example because of compaction.
     fn skip(&mut self) {
         if self.queue.is_empty() {
             self.marks.skip(self.fetched.offset);
@@ -398,9 +402,9 @@ impl State {
     fn uncommitted(&self) -> Option<FetchPosition> {
         let done = self.marks.done();
         let own = done > self.start && self.phase > Phase::Starting && !self.after_seek;
-        // Commit the leader epoch of the last fetched batch, although the last processed record may
-        // have an older one. Both epochs come from the same log, so brokers can detect log
-        // truncation with either.
+        // Commit the offset with the leader epoch of the last fetched batch. The last processed
+        // record may have an older epoch, but brokers can detect log truncation with the newer one
+        // too, because both come from the same log.
         let own = own.then_some(FetchPosition { offset: done, epoch: self.fetched.epoch });
         let uncommitted = own.max(self.carried_over);
         let committed = self.committed.map(|committed| committed.offset);
@@ -410,8 +414,8 @@ impl State {
 
     fn end(&mut self, phase: Phase) {
         self.phase = self.phase.max(phase);
-        // Discard the buffered records. That frees buffer space, but the leader sends no more
-        // records, because the fetcher is aborted below.
+        // Discard the buffered records. Freeing buffer space normally lets the leader send more
+        // records, but not here, because the fetcher is aborted below.
         self.queue.clear();
         if let Some(fetcher) = self.fetcher.take() {
             fetcher.abort();

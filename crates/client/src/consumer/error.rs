@@ -114,8 +114,9 @@ impl ConsumeError {
 #[derive(Clone, Debug, ThisError)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// The consumer does not own the partition, or the partition was reassigned or reset since the
-    /// records were read. Its current owner will receive them again.
+    /// The consumer does not own the partition, or the partition was reassigned or had its offset
+    /// reset since the records were read. The partition's current owner will receive those records
+    /// again.
     #[error("cannot commit {partition}: this consumer no longer owns it")]
     NotHeld {
         /// The partition.
@@ -168,8 +169,8 @@ impl CommitError {
         matches!(self.kind(), Kind::Retry | Kind::Redirect)
     }
 
-    /// Returns whether the error that made the commit fail is fatal. This does not tell you whether
-    /// the consumer is still usable: the result of its next `recv` does.
+    /// Returns whether the commit failed with a fatal error. The consumer itself may still be
+    /// usable: the result of its next `recv` call tells you.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         self.kind() == Kind::Fatal

@@ -68,12 +68,15 @@ pub(super) struct Heartbeater {
     session_timeout: Duration,
     /// The version number of the assignment in the latest heartbeat response.
     revision: u64,
-    /// The assignment version that the next heartbeat must acknowledge. Set once the member has
-    /// released the partitions that this version revoked.
+    /// The version of the assignment whose revoked partitions the member has released. The next
+    /// heartbeat must report that release to the coordinator.
     acknowledge: Option<u64>,
-    /// The assignment version that the heartbeat in flight acknowledges, if any. The member must
-    /// not abandon that heartbeat for a new one. If it arrived late, the coordinator could conclude
-    /// that the member has also released partitions that were assigned in the meantime.
+    /// Set while the heartbeat in flight reports that revoked partitions were released. Holds the
+    /// version of the assignment that revoked them.
+    ///
+    /// The member must not abandon that heartbeat and send a new one. The abandoned heartbeat could
+    /// arrive late, and make the coordinator conclude that the member has also released partitions
+    /// that were assigned in the meantime.
     acknowledging: Option<u64>,
     /// When the in-flight heartbeat was created, if it is a long poll.
     waiting_since: Option<Instant>,
@@ -112,8 +115,8 @@ impl Heartbeater {
         self.acknowledge = self.acknowledge.max(Some(revision));
     }
 
-    /// Returns whether the heartbeat in flight can be abandoned for a new one. It cannot while it
-    /// confirms that revoked partitions were released.
+    /// Returns whether the member may abandon the heartbeat in flight and send a new one. It may
+    /// not if that heartbeat reports the release of revoked partitions.
     pub(super) fn may_interrupt(&self) -> bool {
         self.acknowledging.is_none()
     }
@@ -133,9 +136,9 @@ impl Heartbeater {
             member_id: self.member_id.clone(),
             subscription: self.subscription.clone(),
             revision: self.acknowledging.unwrap_or(self.revision),
-            // Always list the owned partitions. The coordinator then learns which partitions were
-            // released, even if it ignored an acknowledgement because the assignment had changed
-            // again.
+            // List the owned partitions in every heartbeat after joining. The coordinator ignores a
+            // reported release if the assignment has changed again since. This list still shows it
+            // which partitions the member has released.
             holdings: self.has_joined().then(|| owned_partitions(core, target)),
             max_wait_ms: millis(max_wait),
         };
@@ -163,8 +166,9 @@ impl Heartbeater {
         (self.revision, self.session_timeout) = (target.revision, target.session_timeout);
     }
 
-    /// Records that a heartbeat failed or got an outdated response. The current coordinator may not
-    /// have seen it, so the next heartbeat acknowledges the released partitions again.
+    /// Records that a heartbeat failed or got an outdated response. If that heartbeat reported
+    /// released partitions, the next one reports them again, because the current coordinator may
+    /// have missed the report.
     pub(super) fn fail(&mut self) {
         self.acknowledge = self.acknowledge.max(self.acknowledging.take());
         self.early = true;

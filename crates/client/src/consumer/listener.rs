@@ -29,16 +29,17 @@ pub trait RebalanceListener: Send + Sync + 'static {
     }
 
     /// Called when partitions are revoked, after their delivery has stopped. You can still mark
-    /// records that were already delivered. When the callback returns, the consumer commits the
-    /// marked records and releases the partitions. If it exceeds the rebalance timeout, the
-    /// coordinator removes the member.
+    /// records that were already delivered as processed. When the callback returns, the consumer
+    /// commits the marked records and releases the partitions. If the callback takes longer than
+    /// the rebalance timeout, the coordinator removes the member from the group.
     fn revoked<'a>(&'a self, _partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         Box::pin(ready(()))
     }
 
-    /// Called when partitions were already reassigned, or their offsets were reset. Records
-    /// delivered from them can no longer be committed. If the membership has ended, a running
-    /// [`RebalanceListener::revoked`] callback is dropped.
+    /// Called when the consumer has lost partitions without a chance to commit: they were already
+    /// reassigned, or their offsets were reset. Records delivered from them can no longer be
+    /// committed. If the consumer is no longer a group member, it cancels any
+    /// [`RebalanceListener::revoked`] callback that is still running.
     fn lost<'a>(&'a self, _partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         Box::pin(ready(()))
     }

@@ -9,7 +9,8 @@ use tidelog_types::Offset;
 /// Memory grows only when records are marked out of order.
 ///
 /// Invariants:
-/// - `front` and then the ranges in `behind` are sorted, disjoint and below `next`.
+/// - The range `front` comes before all ranges in `behind`. The ranges are disjoint, and all lie
+///   below `next`.
 /// - `front` is empty only if `behind` is empty.
 /// - Offsets are delivered in increasing order.
 #[derive(Debug)]
@@ -20,7 +21,8 @@ pub(super) struct Marks {
     /// The ranges of unprocessed offsets above `front`, as a map from each range's start to its
     /// exclusive end.
     behind: BTreeMap<u64, u64>,
-    /// The offset after the last delivered record, and after any compacted offsets that follow it.
+    /// The next offset to deliver. It follows the last delivered record, and skips any offsets
+    /// whose records compaction has removed.
     next: u64,
 }
 
@@ -30,8 +32,8 @@ impl Marks {
         Self { front: next.0..next.0, behind: BTreeMap::new(), next: next.0 }
     }
 
-    /// Returns the next offset to deliver. In a compacted log, the next record may be at a higher
-    /// one.
+    /// Returns the next offset to deliver. In a compacted log, the next record may have a higher
+    /// offset.
     pub(super) fn next(&self) -> Offset {
         Offset(self.next)
     }

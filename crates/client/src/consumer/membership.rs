@@ -1,8 +1,9 @@
 //! The membership task, which keeps the consumer in its group and applies assignment changes.
 //!
-//! One heartbeat is always in flight, as a long poll. When a response has a new target assignment,
-//! the task reconciles the owned partitions with it while heartbeats continue. The task also runs
-//! auto commits, enforces the processing deadline, and closes the consumer.
+//! One heartbeat is always in flight, as a long poll. Its response says which partitions the
+//! coordinator wants this member to own (the target assignment). When that changes, the task
+//! releases and takes over partitions while heartbeats continue. The task also runs auto commits,
+//! enforces the processing deadline, and closes the consumer.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -24,11 +25,12 @@ use crate::cluster::{ANY_BROKER, Backoff, maybe};
 
 pub(super) use super::heartbeat::TargetAssignment;
 
-/// The timeout for leaving the group, and for the final commit after a missed processing deadline.
+/// The timeout for leaving the group. It also limits the last offset commit when the consumer
+/// leaves because the application stopped processing records.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A shorter timeout for leaving the group. It applies if the join request got no response, when
-/// the coordinator may not know the member at all.
+/// A shorter timeout for leaving the group, used if the request to join it got no response. In that
+/// case, the coordinator may not know the member at all.
 const UNCONFIRMED_LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The channel on which the caller of `Consumer::close` receives its result.
@@ -140,9 +142,9 @@ async fn commit_last(core: &Core) -> Result<(), CommitError> {
     outcome
 }
 
-/// Returns the result of `Consumer::close` if the final offset commit could not be made. Closing
-/// fails if processed records remain uncommitted. `uncommitted` names one partition that has such
-/// records.
+/// Returns the result for `Consumer::close` when the consumer could not make its final commit.
+/// `uncommitted` is a partition with processed records that are not committed. If there is one, the
+/// result is an error. Otherwise, closing succeeds.
 fn not_committed(
     uncommitted: Option<TopicPartition>,
     error: impl FnOnce(TopicPartition) -> CommitError,
@@ -303,16 +305,18 @@ impl<'a> Membership<'a> {
     }
 
     /// Returns whether the coordinator has replaced this member with a new one that has the same
-    /// id. That happens if the member's session expires and a delayed copy of its first heartbeat
-    /// then arrives. The new member gets a higher member epoch, but its assignment version
-    /// (`revision`) starts over, so this checks for a higher epoch without a higher version.
+    /// id. That happens if the member's session expires, and a delayed copy of its first heartbeat
+    /// then joins the group again.
+    ///
+    /// The new member gets a higher member epoch, but its assignment version (`revision`) starts
+    /// over. So the sign is a response whose epoch has increased while its version has not.
     fn was_recreated(&self, new: &TargetAssignment) -> bool {
         let old = self.target.as_ref();
         old.is_some_and(|old| new.revision <= old.revision && new.member_epoch > old.member_epoch)
     }
 
-    /// Rejects an assignment that is older than the current one. A deposed coordinator can send one
-    /// before it learns of its successor.
+    /// Rejects an assignment that is older than the current one. A former coordinator can send an
+    /// old assignment until it learns that it was replaced.
     fn reject_stale(&self, new: TargetAssignment) -> Result<TargetAssignment, Error> {
         match &self.target {
             Some(old) if new.revision < old.revision => {
@@ -336,8 +340,9 @@ async fn auto_commit(core: Arc<Core>) {
     }
 }
 
-/// Returns the processing deadline if the application has missed it: it has unprocessed records,
-/// and has marked none as processed for that long.
+/// Returns the length of the processing deadline if the application has missed it, or else `None`.
+/// The application misses the deadline if it has unprocessed records and marks none of them as
+/// processed for that long.
 fn overdue(core: &Core) -> Option<Duration> {
     let deadline = core.config.processing_deadline?;
     let owned = core.owned();

@@ -226,9 +226,10 @@ impl Consumer {
         Ok(self.core.calls.fetch(&partitions, within).await?.into_iter().collect())
     }
 
-    /// Moves this consumer's position in a partition. Records that are already marked are still
-    /// committed, but records delivered before the seek can no longer be marked. The seek itself
-    /// does not change the committed offset, which advances only when you mark records beyond it.
+    /// Moves this consumer's position in a partition. Records that you already marked as processed
+    /// are still committed, but records delivered before the seek can no longer be marked. The seek
+    /// itself does not change the committed offset. That offset advances only when you mark later
+    /// records.
     ///
     /// This method is cancel safe: the position changes only if it completes.
     ///

@@ -15,8 +15,8 @@ use super::cursor::Cursor;
 pub(super) enum Step {
     /// The owned partitions match the target assignment with this version number, or a later one.
     Settled(u64),
-    /// The member released the partitions revoked by this assignment version. The next heartbeat
-    /// must tell the coordinator.
+    /// The member released the partitions that the coordinator revoked. The value is the version of
+    /// the assignment that revoked them. The next heartbeat must report the release.
     Released(u64),
     /// All partitions were released because the consumer is closing.
     Closed(Result<(), CommitError>),

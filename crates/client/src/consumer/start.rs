@@ -25,9 +25,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// There is no default, because `Latest` silently skips existing records and `Earliest` may replay
 /// years of them.
 ///
-/// The policy applies to partitions that exist when the group subscribes. A newer partition,
-/// whether it was added to a topic or belongs to a topic created later, always starts at its
-/// beginning.
+/// The policy applies only to partitions that exist when the group subscribes. The group always
+/// reads newer partitions from their beginning. This covers partitions added to a topic, and those
+/// of topics created later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StartPolicy {
@@ -81,10 +81,12 @@ impl Core {
         }
     }
 
-    /// Starts reading a partition at `offset` after a seek. If the group has no committed offset
-    /// for the partition, this first commits an initial one, so that the next owner has a defined
-    /// start. It commits the lower of `offset` and the start policy's offset, because seeking ahead
-    /// does not count as processing the skipped records.
+    /// Starts reading a partition at `offset` after a seek.
+    ///
+    /// If the group has no committed offset for the partition, this first commits one, so that the
+    /// partition's next owner knows where to start. It commits the offset that `StartPolicy`
+    /// selects, or `offset` if that is lower. Seeking ahead thus does not count as processing the
+    /// skipped records.
     pub(super) fn start_at(self: &Arc<Self>, cursor: Arc<Cursor>, offset: Offset) {
         if cursor.committed().is_some() {
             self.begin(&cursor, offset.into());
@@ -101,8 +103,9 @@ impl Core {
         }
     }
 
-    /// On close, commits the initial position of partitions that have not started. Otherwise, the
-    /// next member would apply the start policy again and skip the records written in between.
+    /// Commits a start offset for each partition that has no committed offset when the consumer
+    /// closes. Otherwise, the partition's next owner would apply the `StartPolicy` again. With
+    /// `Latest`, for example, it would skip the records written in between.
     pub(super) async fn commit_initial_positions(
         &self,
         cursors: &[Arc<Cursor>],
@@ -122,8 +125,8 @@ impl Core {
         let (group, mut commits) = (self.calls.group(), Vec::new());
         for (cursor, (partition, listed)) in cursors.into_iter().zip(listed) {
             match listed {
-                // The background task that started when the partition was assigned has committed an
-                // initial offset in the meantime.
+                // During the lookup above, a background task committed this partition's start
+                // offset, so there is nothing left to commit.
                 Ok(_) if cursor.committed().is_some() => {}
                 Ok(listed) => commits.push(Commit::new(Arc::clone(cursor), listed.offset.into())),
                 Err(err) => {
@@ -134,9 +137,9 @@ impl Core {
         self.commit(commits, within).await
     }
 
-    /// Looks up the start policy's offset for each partition, and retries until it succeeds or the
-    /// partition is revoked. `cursors` pairs each partition with the offset that the application
-    /// passed to `seek`, if any.
+    /// Looks up the start offset of each partition at position `at`, and then starts the partition.
+    /// Retries each lookup until it succeeds or the partition is revoked. `cursors` pairs each
+    /// partition with the offset that the application passed to `seek`, if any.
     async fn find_starts(
         self: Arc<Self>,
         mut cursors: Vec<(Arc<Cursor>, Option<Offset>)>,
@@ -177,9 +180,9 @@ impl Core {
         }
     }
 
-    /// Commits the start offsets in `found` for the group, and then starts delivering records. If a
-    /// partition gets a committed offset from elsewhere first, delivery starts at that offset
-    /// instead.
+    /// Commits the start offsets in `found` for the group, and then starts delivering records. If
+    /// another offset is committed for a partition first, for example by the application, delivery
+    /// starts at that offset instead.
     async fn commit_and_start(self: Arc<Self>, mut found: Vec<Initial>) {
         let mut retry = StartRetry::new();
         loop {
@@ -201,14 +204,16 @@ impl Core {
         }
     }
 
-    /// Starts the partitions that now have a committed offset, and leaves the others in `found`.
+    /// Starts reading each partition in `found` that now has a committed offset, and removes it
+    /// from `found`.
     fn begin_committed(self: &Arc<Self>, found: &mut Vec<Initial>) {
         found.retain(|Initial { cursor, begin, .. }| {
             match cursor.committed() {
                 // The application's seek takes precedence over the committed offset.
                 Some(_) if cursor.is_after_seek() => self.begin(cursor, (*begin).into()),
-                // No record has been delivered yet and the policy is `Earliest`. So if retention
-                // has just deleted this offset, it is safe to start at the new log start offset.
+                // The start policy is `Earliest`, and no record has been delivered yet. If
+                // retention has just deleted the committed offset, the consumer can safely start at
+                // the new log start offset.
                 Some(committed)
                     if committed.offset == *begin && self.config.start == StartPolicy::Earliest =>
                 {
@@ -222,9 +227,11 @@ impl Core {
     }
 }
 
-/// Returns whether to retry a start offset lookup. An unknown partition is retried because the
-/// coordinator assigned it: either the brokers are lagging, or it is being deleted and will be
-/// revoked.
+/// Returns whether to retry a failed lookup of a partition's start offset.
+///
+/// An "unknown partition" error is retried too, because the coordinator has just assigned that
+/// partition. Either the brokers' metadata is stale, or the topic is being deleted and the
+/// coordinator will revoke the partition.
 fn should_retry(error: &Error) -> bool {
     error.is_retriable() || error.code() == Some(ErrorCode::UnknownTopicOrPartition)
 }

@@ -20,9 +20,10 @@ impl Checker<'_> {
     /// Appends the records of `batch` from offset `next` onwards to `records`, and returns the
     /// offset after the batch.
     ///
-    /// The batch's offset range must include `next`, or else records are missing or duplicated.
-    /// Brokers send whole batches, so records before `next` are skipped. Gaps are allowed only
-    /// within a compacted batch, which has fewer records than offsets and may be empty.
+    /// The batch must cover offset `next`. Otherwise, the broker has skipped or repeated records,
+    /// and this fails. The batch may start before `next`, because brokers send whole batches. Those
+    /// earlier records are dropped. Offset gaps are allowed only inside a compacted batch, which
+    /// may even have no records left.
     pub(super) fn take(
         &self,
         batch: Bytes,

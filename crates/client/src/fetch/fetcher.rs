@@ -31,8 +31,9 @@ const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 /// How many times the fetcher may double its response timeout when the leader is slow. This caps
 /// the timeout at 48 s.
 const DOUBLINGS_MAX: u32 = 5;
-/// How many consecutive refreshes may report the topic as deleted or re-created before the fetcher
-/// fails. The first reports may come from lagging brokers.
+/// How many consecutive metadata refreshes may report the topic as deleted or re-created before the
+/// fetcher fails. The fetcher does not trust the first reports, because they may come from brokers
+/// with stale metadata.
 const UNKNOWN_TOPIC_MAX: u32 = 10;
 
 /// Why a fetch stream ended early.
@@ -60,8 +61,8 @@ pub(crate) struct Fetcher<O> {
     start: Position,
     /// The next offset to read, once it is known.
     next: Option<Offset>,
-    /// The leader epoch that is sent with `next`, so that the leader can detect log truncation
-    /// (KIP-320). It is the epoch of the record before `next` or a later one, or `None` if unknown.
+    /// The leader epoch of the record before offset `next`, or a later epoch. `None` if unknown.
+    /// The fetcher sends it to the leader, which uses it to detect log truncation (KIP-320).
     epoch: Option<i32>,
     /// The offset before which the fetcher stops. `None` if it reads indefinitely, or does not know
     /// that offset yet.
@@ -74,7 +75,8 @@ pub(crate) struct Fetcher<O> {
     /// How many times the response timeout is currently doubled. On a slow network, a large
     /// response needs more than the normal timeout to arrive.
     timeout_doublings: u32,
-    /// Whether the fetcher may skip ahead if the log start moves before the first record arrives.
+    /// Whether the fetcher may skip to the log start offset if retention deletes its start offset
+    /// before the first record arrives.
     may_skip_ahead: bool,
     /// Set once the fetcher has received records or reached the high watermark. From then on, it
     /// must not skip any record.
@@ -82,8 +84,8 @@ pub(crate) struct Fetcher<O> {
 }
 
 impl<O: Sink> Fetcher<O> {
-    /// Creates a fetcher that reads from `start`. `epoch` lets the leader detect log truncation: it
-    /// is the leader epoch of the record before `start` or a later one, if known.
+    /// Creates a fetcher that reads from `start`. `epoch` is the leader epoch of the record before
+    /// `start`, or a later epoch, if known. The leader uses it to detect log truncation.
     pub(crate) fn new(
         source: Arc<Source>,
         name: TopicPartition,
@@ -126,8 +128,9 @@ impl<O: Sink> Fetcher<O> {
         self
     }
 
-    /// Fetches until it reaches the stop offset or fails. Returns whether reading had started. If
-    /// so, a restarted fetcher must not skip deleted records.
+    /// Fetches until it reaches the stop offset or fails. Returns `true` if it received records or
+    /// reached the high watermark. After that, a fetcher that replaces this one must not skip ahead
+    /// when retention deletes records.
     pub(crate) async fn run(mut self) -> bool {
         if let Err(error) = self.read_all().await {
             self.deliver(0, Offset::ZERO, Err(error));
@@ -166,9 +169,9 @@ impl<O: Sink> Fetcher<O> {
             }
             let address = leader.as_ref().map(|leader| leader.address.to_string());
             match self.source.cluster.refresh(&self.name.topic, address.as_deref()).await {
-                // A different topic id may mean that the topic was re-created, or only that a
-                // broker with stale metadata reported an earlier topic of this name. So retry a few
-                // times before failing.
+                // `check_topic` fails if the topic id has changed. The topic may have been
+                // re-created, or a broker with stale metadata may have reported an earlier topic of
+                // this name. So retry a few times before failing.
                 Ok(()) => match self.check_topic() {
                     Ok(()) => unknown = 0,
                     Err(error) => {
@@ -266,8 +269,8 @@ impl<O: Sink> Fetcher<O> {
         }
     }
 
-    /// Waits for the next response. Whenever the application consumes records in the meantime,
-    /// allows the leader to send more bytes.
+    /// Waits for the leader's next response. While waiting, it lets the leader send more bytes
+    /// whenever the application frees buffer space by consuming records.
     async fn next_response(
         &mut self,
         address: &str,
@@ -334,9 +337,9 @@ impl<O: Sink> Fetcher<O> {
             until: until.map(|until| FetchUntil { until: Some(until) }),
             max_wait_ms: u32::try_from(config.max_wait.as_millis()).unwrap_or(u32::MAX),
             min_bytes: config.min_bytes,
-            // Flow control is not exact: the broker may send one whole response more than the
-            // client has allowed. To bound that excess, limit each response to this partition's
-            // share of the fetch buffer.
+            // A response may exceed the number of bytes that the client has allowed the broker to
+            // send. To bound that excess, limit each response to this partition's share of the
+            // fetch buffer.
             max_bytes: self.window.bytes_max().min(config.max_bytes.into()) as u32,
             leader_epoch: Some(leader.epoch),
             credit_bytes,
@@ -403,8 +406,9 @@ impl<O: Sink> Fetcher<O> {
         if bytes > 0 {
             self.deliver(bytes, high_watermark, Ok(records));
         } else {
-            // If the position has no leader epoch yet, use this leader's, so that a later leader
-            // can detect that the log was truncated below the position.
+            // If the fetcher has no leader epoch for its position yet, use the current leader's
+            // epoch. A later leader needs an epoch to detect that the log was truncated below that
+            // position.
             self.epoch = self.epoch.or(Some(response.leader_epoch).filter(|epoch| *epoch >= 0));
             self.sink.advance(high_watermark, FetchPosition { offset: next, epoch: self.epoch });
         }

@@ -1,9 +1,9 @@
 //! Fetches partitions from their leaders, for both the consumer and the reader.
 //!
-//! Each partition has one fetcher task with one stream. The fetcher grants the leader credit, which
-//! is a number of bytes that it may send. The leader pushes batches while it has credit, and the
-//! fetcher grants more as the application consumes records. This bounds the memory that a slow
-//! application uses.
+//! Each partition has one fetcher task with one gRPC stream. For flow control, the fetcher tells
+//! the leader how many bytes it may send. This allowance is called credit. The leader pushes
+//! batches while it has credit, and the fetcher grants more as the application consumes records.
+//! This bounds the memory that a slow application uses.
 //!
 //! ```text
 //! leader ═══> fetcher ───> sink (consumer or reader)
@@ -160,8 +160,9 @@ impl ConsumedBytes {
     }
 }
 
-/// The limit on the bytes of one partition that are in flight or buffered. Clones share the value,
-/// so all fetchers adapt when the number of partitions changes.
+/// Each partition's share of the fetch buffer: the most bytes that may be in flight or buffered for
+/// one partition. Clones share the value, so all fetchers see the new limit when the number of
+/// partitions changes.
 #[derive(Clone, Debug)]
 pub(crate) struct Credit(Arc<AtomicU64>);
 

@@ -6,8 +6,8 @@ use super::{CREDIT_BYTES_MIN, Credit};
 /// (its credit), and the bytes that are buffered for the application.
 ///
 /// The window starts small, like TCP slow start. Whenever the application empties the buffer, the
-/// window grows by the bytes just consumed, up to the partition's credit limit. It thus doubles
-/// every round trip for a fast application, and stays small for a slow one.
+/// window grows by the bytes just consumed, up to the partition's share of the fetch buffer. The
+/// window thus doubles every round trip for a fast application, and stays small for a slow one.
 #[derive(Debug)]
 pub(super) struct Window {
     credit: Credit,
@@ -53,9 +53,9 @@ impl Window {
         bytes
     }
 
-    /// Returns how many more bytes the leader may send. Returns `None` until a quarter of the
-    /// window is free, so that the client does not send more credit messages than it receives
-    /// responses.
+    /// Allows the leader to send more bytes, and returns how many. Returns `None` until a quarter
+    /// of the window is free. Without that threshold, the client could send more flow-control
+    /// messages than it receives fetch responses.
     pub(super) fn grant(&mut self) -> Option<u64> {
         let bytes = Some(self.free_bytes()).filter(|free_bytes| *free_bytes >= self.bytes() / 4)?;
         self.granted += bytes as i64;

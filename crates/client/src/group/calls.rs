@@ -17,11 +17,11 @@ use crate::Error;
 use crate::cluster::{ANY_BROKER, Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
 use crate::error::BrokerError;
 
-/// How long the client waits for one broker before it tries the next. This is long enough for the
-/// broker to wait until a new coordinator is elected.
+/// How long the client waits for one broker before it tries the next. It covers a coordinator
+/// election, which the broker may have to wait for before it can forward the request.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How much longer the gRPC deadline sent to the broker is than the client's own timeout, so that
-/// the client times out first.
+/// The margin by which the gRPC deadline that the client sends to the broker exceeds the client's
+/// own timeout. It makes the client time out before the broker does.
 const RESPONSE_GRACE: Duration = Duration::from_millis(200);
 /// The maximum number of partitions that the client puts in one request to the coordinator.
 const ITEMS_MAX: usize = 10_000;

@@ -19,16 +19,17 @@ pub(super) struct PendingBatch {
     pub(super) promise: Promise,
 }
 
-/// The sending side of a batch's result: completing it resolves the [`Delivery`] of each record in
-/// the batch. It also holds the batch's space in the producer's buffer.
+/// The handle with which the producer sets a batch's result. Setting the result resolves the
+/// [`Delivery`] future of each record in the batch. The handle also keeps the batch's space in the
+/// producer's buffer reserved.
 pub(super) struct Promise {
     completion: Arc<Completion>,
     /// The index of this batch's first record in the larger batch that it was split from, or 0 if
     /// it was not split.
     first: u32,
     is_completed: bool,
-    /// Whether the batch may have been written to the log. If the promise is dropped without a
-    /// result, the records' errors report this.
+    /// Whether the batch may have been written to the log. If the producer abandons the batch
+    /// without setting a result, each record fails with an error that carries this flag.
     pub(super) maybe_written: bool,
     permit: OwnedSemaphorePermit,
 }
@@ -85,8 +86,8 @@ pub(super) struct Accumulator {
     topic: TopicName,
     partition: PartitionId,
     batch_bytes_max: usize,
-    /// The initial capacity of the next batch. It is the previous batch's size, so that quiet
-    /// partitions use little memory.
+    /// The number of bytes to allocate for the next batch at first. It is the previous batch's
+    /// size, so that partitions with little traffic use little memory.
     capacity: usize,
     open: Option<PendingBatch>,
     closed: VecDeque<PendingBatch>,

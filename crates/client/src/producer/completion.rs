@@ -28,7 +28,8 @@ struct Part {
 /// The result of writing one batch. It is set once, and then wakes every [`Delivery`] future that
 /// waits for a record of the batch.
 ///
-/// A batch that was split has one outcome per part, and is done when every part has one.
+/// If the batch was too large and was split, each piece has its own result. The batch is complete
+/// when all pieces have one.
 pub(super) struct Completion {
     topic: TopicName,
     partition: PartitionId,
@@ -85,16 +86,16 @@ impl Completion {
         self.outcome.get()?.iter().find_map(|part| part.outcome.as_ref().err().cloned())
     }
 
-    /// Returns the batch's result. If there is none yet, registers the caller's waker. `slot`
-    /// remembers the waker's place in the list, so that polling again replaces it instead of adding
-    /// another.
+    /// Returns the batch's result. If there is none yet, adds the caller's waker to the list of
+    /// waiting tasks, and stores its index in `slot`. A later poll with the same `slot` replaces
+    /// that waker instead of adding another.
     fn poll(&self, slot: &mut Option<usize>, cx: &Context<'_>) -> Option<&[Part]> {
         if let Some(outcome) = self.outcome.get() {
             return Some(outcome);
         }
         let mut waiting = self.waiting.locked();
-        // Check again under the lock. `complete` sets the outcome before it takes the wakers, so no
-        // wakeup is lost.
+        // Check for the result again, now that the list of wakers is locked. `complete` sets the
+        // result before it empties that list, so this task either sees the result or is woken.
         if let Some(outcome) = self.outcome.get() {
             return Some(outcome);
         }

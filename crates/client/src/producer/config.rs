@@ -10,8 +10,8 @@ use crate::Error;
 use crate::cluster::Cluster;
 use crate::settings::{FOREVER, invalid, millis, size};
 
-/// The most batches in flight per partition. Brokers remember this many per producer for
-/// deduplication.
+/// The most batches in flight per partition. To detect duplicates, a partition's leader remembers
+/// only this many recent batches of each producer.
 const IN_FLIGHT_MAX: usize = 5;
 /// The upper bound of `batch.size`.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -163,8 +163,9 @@ impl ProducerBuilder {
     /// Sets the time limit from enqueueing a record to its acknowledgement, including retries. The
     /// default is 120 s. Keep it long enough to cover a leader election.
     ///
-    /// The first batch to a partition fails after 9 min if its outcome is unknown, because the
-    /// partition may then have forgotten the producer and could not detect a duplicate.
+    /// One case fails sooner. If the producer does not know whether its first batch to a partition
+    /// was written, it stops retrying that batch after 9 min. By then, the leader may have
+    /// forgotten the producer, and so could not detect a duplicate.
     pub fn delivery_timeout(mut self, within: Duration) -> Self {
         self.config.delivery_timeout = within.min(FOREVER);
         self

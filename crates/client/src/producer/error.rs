@@ -57,8 +57,8 @@ pub enum ProduceFailure {
     /// The records could not be encoded as a batch.
     #[error("cannot encode the batch")]
     Encode(#[source] BatchError),
-    /// The partition lost this producer's state while the batch was in flight, so a retry could
-    /// write a duplicate.
+    /// The partition's leader forgot this producer's sequence numbers while the batch was in
+    /// flight, so a retry could write a duplicate.
     #[error(
         "the leader no longer knows this producer's sequence number, so a retry could \
          write a duplicate"

@@ -49,8 +49,8 @@ pub(super) struct Link {
 
 struct Shared {
     state: watch::Sender<State>,
-    /// For each request in flight, by correlation id: the channel that delivers its response to the
-    /// partition that sent it.
+    /// The requests in flight, by correlation id. Each value is the channel that delivers the
+    /// response to the task that sent the request.
     waiting: Mutex<HashMap<u64, mpsc::UnboundedSender<BatchResponse>>>,
 }
 

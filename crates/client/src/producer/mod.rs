@@ -6,11 +6,14 @@
 //!    └─> delivery <──── completion <──── response ╝
 //! ```
 //!
-//! `enqueue` copies a record into the partition's accumulator under a short lock. All other work
-//! happens per batch. Each partition has a sender task, which encodes, sends and retries the
-//! batches. The task's window holds the batches that are not yet acknowledged. A link is the
-//! produce stream to one broker. A completion holds the result of one batch, and resolves the
-//! [`Delivery`] future of each record in that batch.
+//! `enqueue` holds a lock only briefly, to copy a record into the partition's accumulator, which
+//! collects records into batches. All other work happens per batch. Each partition has a sender
+//! task, which encodes, sends and retries the batches. The other terms in the diagram are:
+//!
+//! - window: the batches that a sender task has encoded and the leader has not acknowledged yet.
+//! - link: the produce stream to one broker.
+//! - completion: the result of one batch. It resolves the [`Delivery`] future of each record in
+//!   that batch.
 
 mod accumulator;
 mod completion;
@@ -177,8 +180,9 @@ impl Producer {
     pub async fn flush(&self) -> Result<(), ProduceError> {
         let mut outcome = Ok(());
         for completion in self.core().close_batches() {
-            // This waits for the whole batch, but returns only its first record's result. Ignore
-            // that result: if the batch was split, another piece may have failed.
+            // Wait for the batch to finish by awaiting its first record. Ignore that record's
+            // result and check the whole batch below: if the batch was split, only a later piece
+            // may have failed.
             let _ = Delivery::new(Arc::clone(&completion), 0).await;
             outcome = outcome.and(completion.error().map_or(Ok(()), Err));
         }
@@ -237,8 +241,9 @@ struct Core {
     topics: RwLock<BTreeMap<TopicName, Arc<Topic>>>,
     /// Deleted topics that still have unfinished batches, which `flush` must wait for.
     gone: Mutex<Vec<Arc<Topic>>>,
-    /// The topics that this producer has already loaded with its initial producer id, `identity`.
-    /// Loading one of them again restarts its sequence numbers at 0, which needs a new producer id.
+    /// The topics that this producer has loaded before. A topic that is loaded again, for example
+    /// after it was re-created, restarts its sequence numbers at 0. It therefore needs a new
+    /// producer id instead of the initial one in `identity`.
     known: Mutex<BTreeSet<TopicName>>,
     tasks: Mutex<JoinSet<()>>,
     request_next: AtomicU64,
@@ -290,12 +295,12 @@ impl Core {
         self.apply_metadata(name);
     }
 
-    /// Like [`Core::refresh_topic`], but retries until it finds a partition that may have just been
-    /// added.
+    /// Like [`Core::refresh_topic`], but retries a few times if the metadata lacks `partition`,
+    /// which may have just been added.
     async fn discover_partition(self: &Arc<Self>, partition: &TopicPartition) {
         if let Err(error) = self.cluster.topic_of(partition).await {
-            // Only log the failure. The application gets an error when the caller tries again to
-            // append the record to this partition.
+            // Only log the failure. The caller tries to append the record to this partition again,
+            // and that attempt returns an error to the application.
             debug!(%partition, err = %error, "cannot find the partition in the topic's metadata");
         }
         self.apply_metadata(&partition.topic);
@@ -381,8 +386,8 @@ impl Core {
         let metadata = self.cluster.topic(name).await;
         let metadata = metadata.map_err(|error| ProduceError::new(error, false))?;
         let identity = if self.known.locked().contains(name) {
-            // New sender tasks start at sequence 0, so they need a new producer id. With the old
-            // id, the broker would discard their batches as duplicates.
+            // The producer has loaded this topic before, and its sequence numbers now restart at 0.
+            // Get a new producer id, or the broker would discard the new batches as duplicates.
             let identity = new_identity(&self.cluster).await;
             identity.map_err(|error| ProduceError::new(error, false))?
         } else {
@@ -397,9 +402,9 @@ impl Core {
         if !topics.contains_key(name) {
             let first = self.known.locked().insert(name.clone());
             if !first && identity == self.identity {
-                // During the metadata lookup, another task loaded this topic, and the topic was
-                // then dropped again. That task may have sent batches with this producer id, so
-                // return and let the caller retry with a new id.
+                // During the metadata lookup, another task loaded this topic, and the producer then
+                // removed it again. That task may already have used this producer id with sequence
+                // numbers from 0. Return, so that the caller retries and gets a new id.
                 return Ok(());
             }
             let topic = Topic::start(self, name, &metadata, identity);
@@ -428,8 +433,9 @@ impl Core {
         }
     }
 
-    /// Forgets a topic that appears deleted and has no unfinished batches, so that short-lived
-    /// topics don't leak memory. If the topic still exists, the next record loads it again.
+    /// Removes the producer's state for a topic that appears to be deleted, unless the topic has
+    /// unfinished batches. This keeps short-lived topics from leaking memory. If the topic still
+    /// exists, the next record for it loads its metadata again.
     fn forget_idle(&self, name: &TopicName, why: Error) {
         let mut topics = self.topics.write_locked();
         // A second reference to the topic means that another task is appending a record, so the

@@ -93,8 +93,9 @@ pub(super) async fn init_producer(
             Ok(response) => {
                 let identity = response.identity.and_then(|identity| identity.parts());
                 let identity = identity.map(|(id, epoch)| Identity { id, epoch });
-                // Reject a response that repeats the old producer id and epoch. Sequence numbers
-                // restart at 0, so the broker would discard new batches as duplicates.
+                // Reject a response that repeats the old producer id and epoch. The producer
+                // restarts its sequence numbers at 0, so under the old id and epoch, the leader
+                // would discard new batches as duplicates.
                 return identity.filter(|identity| Some(*identity) != to_replace).ok_or_else(
                     || Error::protocol(ANY_BROKER, "it lacks a new producer id or epoch"),
                 );
@@ -139,8 +140,8 @@ async fn find_leader(
                     return Err(Error::TopicRecreated { topic: partition.topic.clone() });
                 }
             }
-            // Fail only after several refreshes in a row report the topic as unknown, because it
-            // may be about to be re-created.
+            // The topic may be about to be re-created, so fail only after several metadata
+            // refreshes in a row have reported it as unknown.
             Err(error @ Error::UnknownTopic { .. }) => {
                 unknown_for += 1;
                 if unknown_for > UNKNOWN_TOPIC_MAX {
@@ -155,8 +156,9 @@ async fn find_leader(
         if known() == leader {
             sleep(backoff.next()).await;
         }
-        // From now on, also try the leader that failed earlier, if the metadata still names it. It
-        // may have been slow to take over, or may have recovered.
+        // The first iteration skipped the leader that had just failed. Try it again from now on if
+        // the metadata still names it: it may have recovered, or may only have been slow to start
+        // leading.
         stale = None;
     }
 }

@@ -127,8 +127,8 @@ impl Topic {
         Ok(delivery)
     }
 
-    /// Returns the partition for a record without a key. It stays the same while its batch is open
-    /// (KIP-480).
+    /// Returns the partition for a record without a key. Such records keep going to the same
+    /// partition until its current batch is closed (KIP-480).
     fn sticky_partition(&self, core: &Core) -> u32 {
         let sticky = self.sticky.load(Ordering::Relaxed);
         let open = |partition: &Arc<Partition>| partition.accumulator.locked().is_open();

@@ -4,10 +4,10 @@
 //! clock.
 //!
 //! When a batch fails, the later batches in flight fail too: the broker rejects them as out of
-//! sequence, or never receives them. The window therefore drains after a failure. It sends nothing
-//! until every request has a response or the stream has broken. It then resends all batches in the
-//! same order with the same sequence numbers. A batch may get a new sequence number only if it was
-//! certainly not written.
+//! sequence, or never receives them. So after a failure, the producer sends nothing until every
+//! request has a response or the stream has broken. This wait is called draining. The producer then
+//! resends all batches in the same order with the same sequence numbers. A batch may get a new
+//! sequence number only if it was certainly not written.
 
 use std::collections::VecDeque;
 
@@ -21,9 +21,10 @@ use super::accumulator::Promise;
 use super::completion::Written;
 use super::split::split;
 
-/// How long a partition is guaranteed to remember a producer's sequence numbers: 10 min, minus a
-/// margin for the request to arrive. After that, retrying the first batch of a producer epoch could
-/// write it twice.
+/// How long the producer can rely on the leader to detect a retry as a duplicate. The leader
+/// remembers a producer's sequence numbers for at least 10 min, and 1 min is reserved for the
+/// request to arrive. After that, retrying the first batch of a producer epoch could write it
+/// twice.
 const DEDUPLICATION_MS: i64 = 9 * 60 * 1_000;
 
 /// The producer id and epoch in a partition's batches.
@@ -147,9 +148,11 @@ impl Window {
         Some(batch)
     }
 
-    /// Returns whether resending the oldest batch could duplicate it, because the partition may
-    /// have written it and since forgotten the producer. This only affects the first batch of an
-    /// epoch: the partition rejects any other sequence number from an unknown producer.
+    /// Returns whether resending the oldest batch could duplicate it. That is the case if the
+    /// leader may have written the batch, so long ago that it may have forgotten this producer.
+    ///
+    /// Only the first batch of a producer epoch is at risk, because the leader accepts only
+    /// sequence number 0 from an unknown producer.
     pub(super) fn is_past_deduplication(&self, now: Timestamp) -> bool {
         let oldest = self.batches.front().filter(|batch| self.sent == 0 && batch.outcome_unknown);
         oldest.is_some_and(|batch| {
@@ -175,9 +178,9 @@ impl Window {
                 let oldest = self.batches.pop_front().expect("it was found at the front");
                 return ResponseEffect::Written(oldest, written);
             }
-            // This batch was acknowledged while an earlier one was not. The broker writes batches
-            // in order, so the earlier ones are written too. It will deduplicate all of them when
-            // they are resent.
+            // The broker acknowledged this batch, but has not acknowledged an earlier one. It
+            // writes batches in order, so the earlier ones are in the log too. Resend them all: the
+            // broker recognizes them as duplicates.
             Ok(_) => {
                 batch.outcome_unknown = true;
                 None

@@ -68,8 +68,9 @@ impl ReaderBuilder {
         self
     }
 
-    /// Sets how many bytes a broker waits for, up to 500 ms, before it sends a response. The
-    /// default is 1 and the maximum is 1 MiB. A larger value trades latency for efficiency.
+    /// Sets how many bytes of records a broker collects before it sends a response. The broker
+    /// waits at most 500 ms for them. The default is 1 and the maximum is 1 MiB. A larger value
+    /// trades latency for efficiency.
     pub fn min_bytes(mut self, bytes: u32) -> Self {
         self.config.min_bytes = bytes.min(1 << 20);
         self
@@ -148,8 +149,8 @@ impl ReaderBuilder {
     }
 }
 
-/// Replaces each [`Position::Latest`] with the current high watermark. If the fetcher resolved it
-/// later, it would skip the records written in between.
+/// Replaces each [`Position::Latest`] with the current high watermark. If this were left to the
+/// first fetch, the reader would miss the records written between `build` and that fetch.
 async fn resolve_latest<'a>(
     cluster: &Arc<Cluster>,
     starts: impl Iterator<Item = (&'a TopicPartition, &'a mut Position)>,

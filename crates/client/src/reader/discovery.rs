@@ -14,8 +14,8 @@ use super::Position;
 use crate::cluster::{Cluster, TopicMetadata};
 use crate::fetch::{Chunk, Credit, Fetcher, Source};
 
-/// The interval between checks for new partitions, before `REFRESH_PAUSE_PER_PARTITION` is added.
-/// The total is capped at the client's `metadata_age`.
+/// The base interval between checks for new partitions. The full interval adds
+/// `REFRESH_PAUSE_PER_PARTITION` for each partition, and is at most the client's `metadata_age`.
 const REFRESH_PAUSE: Duration = Duration::from_secs(2);
 
 /// The interval between checks for new partitions grows by this much for each partition being read,

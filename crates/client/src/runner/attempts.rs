@@ -105,8 +105,9 @@ pub(super) struct Failure {
 }
 
 impl CallPolicy {
-    /// Runs the handler `call` with retries. `enter` runs before each attempt: it returns a guard
-    /// to hold during the attempt, or `None` if the call is cancelled.
+    /// Calls the handler through `call`, with retries. Before each attempt, it calls `enter`. If
+    /// `enter` returns a guard, the guard is held during the attempt. If it returns `None`, the
+    /// outcome is `Cancelled`.
     pub(super) async fn attempt<P, F>(
         &self,
         clock: &dyn Clock,
@@ -137,8 +138,9 @@ impl CallPolicy {
             };
             if error.kind() == HandlerErrorKind::Unavailable {
                 if probe.is_none() {
-                    // The call that opens the circuit breaker keeps retrying, to probe whether the
-                    // dependency is back. All other calls wait for the breaker to close.
+                    // A service that the handler depends on is down, so open the circuit breaker.
+                    // The call that opens it keeps retrying, to find out when the service is back.
+                    // All other calls wait for the breaker to close.
                     probe = self.breaker.trip();
                     probes = self.probe.unlimited().pauses();
                 }
@@ -147,8 +149,8 @@ impl CallPolicy {
                 }
                 continue;
             }
-            // An error other than `Unavailable` shows that the service the handler depends on is
-            // back. If this call was probing it, dropping the guard closes the circuit breaker.
+            // Any error other than `Unavailable` shows that the service the handler depends on is
+            // up. If this call had opened the circuit breaker, clearing `probe` closes it again.
             probe = None;
             attempts += 1;
             let first_failure = *first_failure.get_or_insert_with(|| clock.now());

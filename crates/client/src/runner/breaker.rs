@@ -12,9 +12,9 @@ pub(super) struct Breaker {
     open: Arc<watch::Sender<bool>>,
 }
 
-/// A guard held by the one handler call that probes whether the dependency is back. Dropping it
-/// closes the circuit breaker. If the dependency is still down, the next failure reopens the
-/// breaker.
+/// A guard held by the one handler call that keeps retrying while a service that it depends on is
+/// down. Dropping the guard closes the circuit breaker. If the service is still down, the next
+/// failure reopens the breaker.
 #[derive(Debug)]
 pub(super) struct Probe {
     breaker: Breaker,

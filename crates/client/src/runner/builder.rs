@@ -102,8 +102,9 @@ impl RunnerBuilder {
     }
 
     /// Sets the maximum number of concurrent handler calls. The default is 10. Records with the
-    /// same key, and batches from the same partition, are always handled one at a time. When a
-    /// dependency goes down, about this many calls fail before the runner pauses.
+    /// same key, and batches from the same partition, are always handled one at a time. If a
+    /// service that the handler depends on goes down, about this many calls fail before the runner
+    /// pauses.
     pub fn concurrency_max(mut self, calls: usize) -> Self {
         self.concurrency_max = calls;
         self
@@ -124,10 +125,12 @@ impl RunnerBuilder {
         self
     }
 
-    /// Sets the backoff between the handler calls that probe whether a dependency is back, after
-    /// the handler has reported it as unavailable. The default starts at 1 s and doubles up to 8 s.
-    /// The policy's retry count is ignored, and its maximum backoff is 1 min unless set. A shorter
-    /// backoff detects recovery sooner, but makes more calls.
+    /// Sets how often the runner retries after the handler has reported that a service it depends
+    /// on is down. By default, the backoff starts at 1 s and doubles up to 8 s. A shorter backoff
+    /// detects recovery sooner, but makes more calls.
+    ///
+    /// The runner retries until the service is back, so it ignores the retry count in `probe`. If
+    /// `probe` sets no maximum backoff, the maximum is 1 min.
     pub fn probe(mut self, probe: Retry) -> Self {
         self.probe = probe;
         self

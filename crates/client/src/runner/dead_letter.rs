@@ -85,8 +85,8 @@ impl DeadLetters {
     }
 
     /// Disables the automatic creation of dead-letter topics. If one is missing, the runner fails
-    /// to start. For source topics that are subscribed to by pattern, the runner instead fails at
-    /// the first record that needs the missing topic.
+    /// to start. The runner cannot check this in advance for topics that it subscribes to by
+    /// pattern. For those, it fails when a record first needs the missing dead-letter topic.
     #[must_use]
     pub fn must_exist(mut self) -> Self {
         self.create = false;
@@ -188,8 +188,9 @@ pub(super) struct DeadLetterWriter {
 }
 
 impl DeadLetterWriter {
-    /// Ensures that the dead-letter topics for `topics` exist. For a topic that is subscribed to by
-    /// pattern, this happens later, when its first record fails.
+    /// Ensures that the dead-letter topics for `topics` exist. This does not cover topics that the
+    /// runner subscribes to by pattern: their dead-letter topics are set up when a record first
+    /// fails.
     pub(super) async fn open(
         dead_letters: DeadLetters,
         client: &Client,
@@ -267,9 +268,9 @@ impl DeadLetterWriter {
                     warn!(topic = %target, "dead-letter topic was deleted");
                     self.ensure_target(topic).await?;
                 }
-                // Write the record without its value instead of failing, because the partition's
-                // next owner would fail in the same way. The headers still locate the original
-                // record.
+                // The record is too large for the dead-letter topic, so write it without its value.
+                // Its headers still say where the original is. Stopping the runner would not help,
+                // because the partition's next owner would fail on the same record.
                 Err(error) if is_too_large(&error) && letter.value.is_some() => {
                     warn!(topic = %target, err = %error, "record is too large for the dead-letter topic, writing it without its value");
                     letter.value = None;

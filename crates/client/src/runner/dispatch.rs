@@ -13,8 +13,8 @@ use super::RunError;
 use super::work::{Shared, Work};
 use crate::{ConsumeError, Consumer, ConsumerRecord};
 
-/// The maximum number, and total size in bytes, of records that the dispatcher has taken from the
-/// consumer and the handler has not finished yet.
+/// The limits on the records that the dispatcher has taken from the consumer and the handler has
+/// not finished yet: their number, and their total size in bytes.
 const PENDING_RECORDS_MAX: usize = 1_024;
 const PENDING_BYTES_MAX: usize = 16 << 20;
 /// The most records received from the consumer at once.
@@ -44,8 +44,8 @@ enum Lane {
 
 /// Receives records from the consumer, and spawns workers to handle them.
 ///
-/// Invariant: a lane is in `lanes` exactly while it has a running worker. Its queue holds the work
-/// that waits for that worker.
+/// Invariant: `lanes` has an entry for a [`Lane`] exactly while a worker task is handling that
+/// lane's records. The entry queues the records that wait for that worker.
 pub(super) struct Dispatcher {
     consumer: Consumer,
     shared: Arc<Shared>,

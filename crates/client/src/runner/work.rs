@@ -79,8 +79,9 @@ impl Shared {
             let copies = copies.collect::<Vec<_>>();
             let span = process(&self.group, &copies);
             self.call.call(copies).instrument(span).await?;
-            // Mark the records as processed while this call still counts as running. A revocation
-            // that is waiting for the call then includes them in its final commit.
+            // Mark the records as processed before this call stops counting as running. If the
+            // partition is being revoked, the consumer waits for running calls, so its final commit
+            // includes these records.
             records.iter().for_each(ConsumerRecord::mark);
             self.policy.counters.handled(records.len());
             Ok(())

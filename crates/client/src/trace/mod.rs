@@ -91,9 +91,10 @@ pub(crate) fn send(record: &Record) -> Span {
     Span::none()
 }
 
-/// Creates the span for one handler call, with the first record's position as fields. With the
-/// `otel` feature, it is a child of the span that produced the record. For a batch, it is instead
-/// linked to the spans that produced the records.
+/// Creates the tracing span for one handler call. Its fields give the position of the first record.
+///
+/// With the `otel` feature, the span for a single record is a child of the span in which the record
+/// was produced. The span for a batch instead links to the span of each record's producer.
 pub(crate) fn process(group: &str, records: &[ReadRecord]) -> Span {
     let first = records.first().expect("a handler is called for records");
     // The short field names match Tidelog's logs. The dotted ones follow OpenTelemetry's

@@ -33,8 +33,8 @@ pub(super) fn link(span: &Span, records: &[ReadRecord]) {
     }
 }
 
-/// The span that sent `record`. As Trace Context requires, a malformed `tracestate` is discarded
-/// without affecting the `traceparent`.
+/// Returns the context of the span in which `record` was produced. A malformed `tracestate` header
+/// is ignored and the `traceparent` header is still used, as the W3C standard requires.
 fn sender(record: &ReadRecord) -> Option<SpanContext> {
     let context = record.trace()?;
     let state = record.trace_state().and_then(|state| state.parse::<TraceState>().ok());

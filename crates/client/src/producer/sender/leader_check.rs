@@ -67,8 +67,8 @@ impl Sender {
     }
 }
 
-/// Asks the other brokers whether the leader has changed. With `probe`, also probes the leader's
-/// broker.
+/// Asks the other brokers whether the partition has a new leader. If `probe` is set, also sends a
+/// request to the current leader's broker to check that it is alive.
 async fn check_leader(
     core: Arc<Core>,
     name: TopicPartition,

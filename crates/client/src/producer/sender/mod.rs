@@ -95,8 +95,8 @@ impl Sender {
             }
         };
         let ended = ProduceError::new(error.clone(), false);
-        // If another partition's task has already removed the topic from the producer, don't do it
-        // again: a new topic may have the same name by now.
+        // Remove the topic from the producer, unless the task of another partition already has. A
+        // second removal could affect a new topic with the same name.
         if self.topic_error().is_none() {
             let (topic, partition) = (&self.name.topic, self.name.partition.0);
             warn!(%topic, partition, err = %error, "topic can no longer be written to");
@@ -110,8 +110,8 @@ impl Sender {
         }
     }
 
-    /// Returns the error that made the producer stop writing to the whole topic, such as its
-    /// deletion, if there was one.
+    /// Returns the error that made the producer stop writing to the whole topic, if any. An example
+    /// is that the topic was deleted.
     fn topic_error(&self) -> Option<Error> {
         match self.partition.accumulator.locked().ended()?.failure() {
             ProduceFailure::Client(error) => Some(error.clone()),
@@ -128,9 +128,9 @@ impl Sender {
             if let Some(error) = self.topic_error() {
                 return Err(Ended(error));
             }
-            // With no batch to send, stop connecting to the leader. But don't cancel a producer
-            // epoch bump: if the bump had to restart for each new record, every record could time
-            // out waiting for it.
+            // There is no batch to send, so stop connecting to the leader. But let a producer epoch
+            // bump finish. If it were cancelled, it would start over for each new record, and every
+            // record could time out waiting for it.
             if self.to_replace.is_none() || self.session.is_none() {
                 self.preparing = None;
             }

@@ -40,9 +40,9 @@ impl Sender {
         }
     }
 
-    /// Fails a batch that a retry could duplicate, because the partition's leader may have
-    /// forgotten this producer by now. This can happen after the machine was suspended, or with a
-    /// long delivery timeout.
+    /// Fails the oldest batch if it is no longer safe to retry. After enough time, the leader may
+    /// have forgotten this producer, and so would not detect the retry as a duplicate. That much
+    /// time can pass if the machine was suspended, or if the delivery timeout is long.
     pub(super) fn expire_unsafe_retries(&mut self) {
         if self.window.is_past_deduplication(self.core.cluster.environment().clock.now()) {
             let last = self.last_error.locked().clone();
@@ -51,10 +51,12 @@ impl Sender {
         }
     }
 
-    /// Fails the batches in `failed` with `reason`. They leave a gap in the sequence numbers, so
-    /// this also bumps the producer epoch (KIP-360). Batches that may already be written fail too,
-    /// because resending them with new sequence numbers could duplicate them. The rest are sent
-    /// under the new epoch, and the leader then rejects the old epoch.
+    /// Fails the batches in `failed` with `reason`, and bumps the producer epoch (KIP-360), because
+    /// the failed batches leave a gap in the sequence numbers.
+    ///
+    /// The remaining batches get new sequence numbers under the new epoch, and the leader then
+    /// rejects the old epoch. A batch that may already be in the log fails instead, because
+    /// resending it with a new sequence number could duplicate it.
     fn fail_and_bump_epoch(
         &mut self,
         failed: impl IntoIterator<Item = EncodedBatch>,
@@ -67,8 +69,8 @@ impl Sender {
             fail(batch, reason.clone());
         }
         if self.to_replace.is_some() && self.preparing.is_some() {
-            // An epoch bump is already in progress. Don't restart it: if every failed batch did,
-            // the bump might never finish.
+            // An epoch bump is already in progress, so don't start another. If every failed batch
+            // restarted the bump, it might never finish.
             return;
         }
         let to_replace = self.window.identity();
@@ -181,9 +183,9 @@ impl Sender {
         self.prepare(pause.max(retry_after.unwrap_or_default()), stale);
     }
 
-    /// Returns the backoff before the next attempt. It starts at zero and doubles only on every
-    /// second failure, so that the producer does not wait much longer than a leadership transfer,
-    /// which takes tens of milliseconds.
+    /// Returns the backoff before the next attempt. The first retry is immediate. The backoff then
+    /// starts at 10 ms and doubles on every second failure. It grows slowly because a common cause,
+    /// a leadership transfer, takes only tens of milliseconds.
     fn pause(&mut self) -> Duration {
         let doublings = (self.failures.saturating_sub(1) / 2).min(4);
         let pause = Duration::from_millis(if self.failures == 0 { 0 } else { 10 << doublings });
