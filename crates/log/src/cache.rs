@@ -11,10 +11,10 @@ use crate::segment::Segment;
 
 /// Limits the memory that all logs of a broker use to cache entries.
 ///
-/// Each flush queues a ticket, which names a log and the flushed entries that may now be evicted.
-/// When the cache is over budget, the entries of the oldest tickets are evicted first, whichever
-/// log they belong to. Unflushed entries cannot be evicted, so a stalled disk can push the cache
-/// over budget. [`CacheBudget::is_overrun`] then tells leaders to apply backpressure.
+/// After each flush, the log adds an item to an eviction queue that all logs share. The item says
+/// which of the log's entries may now be evicted. When the cache is over budget, it evicts entries
+/// in the order of that queue. Unflushed entries cannot be evicted, so a stalled disk can push the
+/// cache over budget. [`CacheBudget::is_overrun`] then tells leaders to apply backpressure.
 #[derive(Debug)]
 pub struct CacheBudget {
     bytes_max: u64,
@@ -35,13 +35,14 @@ struct Hot {
     segment: Arc<Segment>,
 }
 
-/// By how many bytes unflushed entries may exceed the cache's budget when this broker's disk is
-/// slower than those of the other replicas. With a lower limit, producers would notice short disk
-/// stalls. A higher one would use more memory.
+/// How many bytes the cache may exceed its budget by before leaders reject appends. The cache
+/// cannot evict unflushed entries, and those pile up if this broker's disk is slower than the other
+/// replicas' disks. With a lower limit, producers would notice short disk stalls. A higher limit
+/// would use more memory.
 pub const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
 
-/// Stale items, whose entries are no longer cached, are removed from the eviction queue only once
-/// the queue is longer than this.
+/// The eviction queue is cleaned only once it has more items than this. Cleaning removes the items
+/// that refer to log entries that are no longer cached.
 const SWEEP_TICKETS_MIN: usize = 1024;
 
 #[derive(Debug)]
@@ -103,8 +104,8 @@ impl CacheBudget {
             tickets.queue.push_back(Ticket { log, end });
             if tickets.queue.len() > tickets.sweep_at {
                 let swept = tickets.sweep();
-                // Release the lock before dropping `swept`. It may hold the last reference to a
-                // log, and dropping a log calls back into this cache.
+                // `swept` holds references to logs, so unlock the queue before dropping it.
+                // Dropping the last reference to a log calls back into this cache.
                 drop(tickets);
                 drop(swept);
             }
@@ -132,8 +133,9 @@ impl CacheBudget {
             hot.push_front(Hot { log: Weak::clone(log), segment: Arc::clone(segment) });
             if hot.len() > HOT_SEGMENTS_MAX { hot.pop_back() } else { None }
         };
-        // Call into the log only after releasing the lock on `hot`. The log takes its own lock, and
-        // dropping the last reference to the log calls `forget`, which locks `hot` again.
+        // Unload the least recently read segment, now that the list (`hot`) is unlocked. Doing this
+        // under the list's lock could deadlock: `is_active` takes the log's lock, and dropping the
+        // last reference to the log locks the list again.
         let Some(Hot { log, segment }) = cold else { return };
         if log.upgrade().is_none_or(|log| !log.is_active(&segment)) {
             segment.release();
@@ -160,9 +162,9 @@ impl CacheBudget {
 }
 
 impl Tickets {
-    /// Removes the eviction queue's stale items, whose entries are no longer cached because their
-    /// log was dropped, truncated or purged. Runs each time the queue doubles, so it is cheap and
-    /// keeps the queue bounded.
+    /// Removes the items of the eviction queue that refer to entries that are no longer cached,
+    /// because their log was dropped, truncated or purged. This keeps the queue bounded. It is
+    /// cheap, because it runs only when the queue has doubled in length.
     fn sweep(&mut self) -> Vec<Arc<Log>> {
         let mut asked = Vec::new();
         self.queue.retain(|ticket| {

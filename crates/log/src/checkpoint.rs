@@ -92,7 +92,7 @@ impl Checkpoint {
             log_tail.ok_or(MalformedCheckpoint::Damaged("index or offset is out of range"))?;
         if log_tail.next_index() != index {
             return Err(MalformedCheckpoint::Damaged(
-                "its last entry does not directly precede its segment's first index",
+                "its index is not one past the index of the last entry that it covers",
             ));
         }
         Ok(Self { index, frontier: log_tail, machine: bytes.slice(HEADER_BYTES..) })

@@ -123,8 +123,8 @@ pub struct Segment {
     head: SegmentHead,
     file: Arc<dyn File>,
     scanner: Scanner,
-    /// The state of the log after the previous entry, which the next entry must continue. It is
-    /// unknown right after a corrupt range.
+    /// The state of the log after the previous entry, used to check that the next entry follows it.
+    /// `None` right after a corrupt range.
     log_tail: Option<LogTail>,
     ended: bool,
 }

@@ -55,24 +55,24 @@ pub struct NewEntry {
     /// The leader's wall-clock time when it proposed the entry. If that is earlier than the
     /// previous entry's append time, the log stores the previous entry's time instead.
     pub append_time: Timestamp,
-    /// The entry's sequence number among the entries with records that the leader proposed in this
-    /// term, counted from zero. The log uses it to detect a missing proposal. It is ignored for
-    /// entries without records.
+    /// The sequence number of the proposal. In each term, the leader numbers the entries with
+    /// records that it proposes, starting at zero. A gap in the numbers tells the log that a
+    /// proposal is missing. Entries without records ignore this field.
     pub ordinal: u64,
     /// The body, as a list of byte strings (parts). An entry of records has one part per batch, a
     /// no-op has none, and other kinds have one opaque part.
     pub body: SmallVec<[Bytes; 1]>,
-    /// On a follower, the leader's checksum over its log up to and including this entry. If this
-    /// log computes a different value, the entry is rejected as corrupt. Setting it also makes the
-    /// log verify the CRC of every batch.
+    /// The checksum that the leader computed over its log, up to and including this entry. A
+    /// follower sets this field, and its log rejects the entry as corrupt if it computes a
+    /// different value. Setting the field also makes the log verify the CRC of every batch.
     pub expect_chain: Option<u32>,
-    /// If the sending replica has compacted this entry: the size and CRC of each part before
-    /// compaction, one for each part of `body`.
+    /// The size and CRC that each batch in `body` had before compaction. It is set only if the
+    /// entry was compacted, for example by the replica that sent it.
     pub original: Option<SmallVec<[Part; 1]>>,
 }
 
-/// An entry without its body. It depends only on the log up to this entry, so it is identical on
-/// all replicas.
+/// The header of a log entry: everything except its body. The header is computed only from the log
+/// up to this entry, so it is identical on all replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
     /// The entry's term and index.
@@ -81,8 +81,8 @@ pub struct Header {
     pub kind: Kind,
     /// When the leader appended the entry. Append times never decrease within a log.
     pub append_time: Timestamp,
-    /// For an entry with records, its sequence number among those that the leader proposed in this
-    /// term. A gap in these numbers shows that a proposal is missing.
+    /// The sequence number of the proposal, if the entry has records. In each term, the leader
+    /// numbers such entries consecutively, so a gap shows that a proposal is missing.
     pub ordinal: u64,
     /// The sequence number (`ordinal`) that the next entry with records must carry in this term.
     pub ordinal_next: u64,
@@ -91,9 +91,9 @@ pub struct Header {
     /// The number of offsets that the entry's batches cover. It is 0 for entries without records,
     /// and for records that the log ignores (see `void`).
     pub offsets_taken: u32,
-    /// Whether the log ignores this entry's records, because the leader's previous proposal is
-    /// missing (`ordinal` is out of sequence). The records then take no offsets, and the state
-    /// machine must reject them.
+    /// Whether the log ignores this entry's records. That happens if an earlier proposal of the
+    /// leader is missing from the log, which shows as a gap in the sequence numbers (`ordinal`).
+    /// Ignored records get no offsets, and the state machine must reject them.
     pub void: bool,
     /// A running checksum over the log up to and including this entry (the chain checksum). It
     /// covers the previous entry's value, this header, and the CRCs of the body.
@@ -140,8 +140,8 @@ impl Header {
 pub struct Entry {
     /// Everything except the body.
     pub header: Header,
-    /// For records, the header of each batch, with its assigned base offset. If the log ignores the
-    /// records ([`Header::void`]), they take no offsets and all batches have the entry's base
+    /// The header of each record batch in the entry, with the base offset that the log assigned. If
+    /// the log ignores the entry's records ([`Header::void`]), every batch has the entry's base
     /// offset.
     pub batches: SmallVec<[Info; 1]>,
     /// The entry's payload.

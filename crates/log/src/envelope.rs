@@ -1,8 +1,9 @@
 //! The envelope: the on-disk header of a log entry.
 //!
-//! Numbers are big endian, as in batches. Each envelope starts at a multiple of 8, which makes it
-//! cheap to search for the next one after corruption. Fields marked "local" differ between
-//! replicas.
+//! Numbers are big endian, as in batches. Each envelope starts at a multiple of 8 bytes, which
+//! makes it cheap to search for the next one after corruption. Fields marked "local" differ between
+//! replicas. The *generation* is a random number in the header of the segment file. The entry's
+//! body consists of *parts*: for records, each part is one batch.
 //!
 //! ```text
 //!  0  tag           4  local: derived from the file's random generation, which clients don't know,
@@ -10,7 +11,7 @@
 //!  4  crc32c        4  local: of all other bytes of the envelope and the first 21 bytes of each
 //!                      batch, seeded with the generation of the file
 //!  8  kind          1
-//!  9  flags         1  bit 0: void
+//!  9  flags         1  bit 0: the entry is void, so the log ignores its records
 //! 10  parts         2
 //! 12  offsets       4  the number of offsets that the entry takes
 //! 16  synced end    8  local: the first index that was not yet synced when this was written
@@ -27,16 +28,16 @@
 //!     the parts, then zeros up to a multiple of 8
 //! ```
 //!
-//! All other fields depend only on the log up to this entry. The chain checksum is the CRC-32C of
-//! the previous chain checksum and of all other non-local fields. Through the part table it also
-//! covers the body, except for each batch's base offset, leader epoch and length, which follow from
-//! the other fields.
+//! The fields that are not local depend only on the log up to this entry. `chain` is a running
+//! checksum over the log: the CRC-32C of the previous entry's `chain` and of the other non-local
+//! fields. Those fields include each part's CRC, so `chain` also covers the body. It leaves out
+//! each batch's base offset, leader epoch and length, which can be computed from the other fields.
 //!
-//! A *compacted* entry has lost some of its records. Its kind on disk is 4, so that a version
-//! without compaction rejects the file as too new instead of treating it as corrupt. Its chain
-//! checksum does not change: it is computed with kind 2 and the second table. The chain therefore
-//! still proves that the entry belongs at this position, while the envelope's CRC and the first
-//! table protect the compacted body.
+//! A *compacted* entry has lost some of its records. Its kind on disk is 4 instead of 2, so that a
+//! version without compaction rejects the file as too new instead of treating it as corrupt.
+//! Compaction does not change `chain`, which is computed with kind 2 and the original sizes and
+//! CRCs of the parts. So `chain` still proves that the entry belongs at this position. The
+//! compacted body is protected by the envelope's CRC and the current CRCs of the parts.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -54,8 +55,8 @@ pub(crate) const PART_BYTES: usize = 8;
 /// Each entry begins at a byte position that is a multiple of this.
 pub(crate) const ALIGN: u64 = 8;
 
-/// The first four bytes of every entry in a segment file. They are derived from `generation`, the
-/// random number in that file's header.
+/// Returns the four bytes that mark the start of every entry in a segment file. They are derived
+/// from `generation`, the random number in that file's header.
 pub(crate) fn tag(generation: u64) -> [u8; 4] {
     crc32c::crc32c_append(crc32c::crc32c(b"envelope"), &generation.to_be_bytes()).to_be_bytes()
 }
@@ -89,8 +90,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// The sizes and CRCs of the parts before any compaction. The running checksum over the log
-    /// (`chain`) covers these, so compaction does not change it.
+    /// The size and CRC that each part of the entry's body had before any compaction. The running
+    /// checksum over the log is computed from these values, so that compaction does not change it.
     pub(crate) fn appended(&self) -> &[Part] {
         self.original.as_ref().unwrap_or(&self.parts)
     }
@@ -133,9 +134,9 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Reads the sizes from the fixed-size start of an entry's on-disk header. Returns `None` if
-    /// `fixed` is too short, or does not begin with the four bytes that begin every entry of this
-    /// file.
+    /// Reads an entry's size from `fixed`, the fixed-size start of its on-disk header. Returns
+    /// `None` if `fixed` is too short, or lacks the four-byte marker that starts every entry of
+    /// this segment file.
     pub(crate) fn peek(fixed: &[u8], generation: u64) -> Option<Self> {
         let fixed = fixed.get(..ENVELOPE_BYTES_MIN)?;
         let parts = usize::from(u16::from_be_bytes([fixed[10], fixed[11]]));
@@ -222,10 +223,12 @@ pub(crate) fn chain(previous: u32, header: &Header, table: &Table) -> u32 {
     crc
 }
 
-/// Fills in the fields of an encoded entry header that differ between replicas: the four bytes that
-/// mark the start of an entry, the index up to which the log is synced, and the header's CRC.
-/// `heads` yields the first 21 bytes of each batch. A batch's own CRC does not cover those, so the
-/// header's CRC does.
+/// Completes an encoded entry header by filling in the three fields that differ between replicas.
+/// These are the marker that starts every entry, the index up to which the log is synced, and the
+/// header's CRC.
+///
+/// `heads` yields the first 21 bytes of each batch in the entry. A batch's own CRC does not cover
+/// those bytes, so the header's CRC includes them.
 pub(crate) fn seal<'a>(
     envelope: &mut [u8],
     synced_end: LogIndex,
@@ -257,9 +260,8 @@ pub(crate) enum Flaw {
 }
 
 impl Envelope {
-    /// Decodes an entry's on-disk header and checks its CRC. That CRC also covers the first 21
-    /// bytes of each batch, so `entry` must include them. The rest of the last batch may be
-    /// missing.
+    /// Decodes an entry's on-disk header and checks its CRC. The CRC also covers the first 21 bytes
+    /// of each batch, so `entry` must reach at least 21 bytes into the entry's last batch.
     pub(crate) fn decode(entry: &[u8], generation: u64) -> Result<Self, Flaw> {
         let extent = Extent::peek(entry, generation).ok_or(Flaw::Bad("no entry header found"))?;
         let (envelope, body) = entry

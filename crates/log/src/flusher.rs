@@ -55,8 +55,8 @@ impl InFlightFlushes {
     }
 }
 
-/// The ids of the queued flush and the running flush of one log, or of the votes file. 0 means that
-/// there is no such flush.
+/// Tracks the flushes of one log, or of the votes file. It holds two ids: that of the queued flush
+/// and that of the running flush. An id of 0 means that there is no such flush.
 #[derive(Debug, Default)]
 pub(crate) struct Submitted {
     asked: AtomicU64,
@@ -76,14 +76,14 @@ impl Submitted {
         }
         match job.upgrade() {
             Some(job) => flusher.submit(job),
-            // The log is being dropped, so there is nothing to flush. Remove the flush from
-            // `in_flight`: a flush that stays there forever is taken for a hung disk.
+            // The log is being dropped, so there is nothing to flush. Take the flush off the list
+            // of unfinished flushes, or the broker would eventually conclude that the disk is hung.
             None => drop(self.begin(in_flight)),
         }
     }
 
-    /// Registers a queued flush of this log or votes file in `in_flight`. Returns `false` if
-    /// one is already queued.
+    /// Adds a newly queued flush to `in_flight`, the broker's list of unfinished flushes. Does
+    /// nothing and returns `false` if this log or votes file already has a flush queued.
     fn enter(&self, in_flight: &InFlightFlushes) -> bool {
         if self.asked.load(Ordering::Acquire) != 0 {
             return false;
@@ -96,15 +96,17 @@ impl Submitted {
         asked.is_ok()
     }
 
-    /// Marks the queued flush as running, so that later writes submit a new one. It counts as in
-    /// flight until the returned guard is dropped. Only one flush of a job may run at a time.
+    /// Marks the queued flush as running, so that later writes queue a new flush. The flush counts
+    /// as unfinished until the returned guard is dropped. Each log, and the votes file, may run
+    /// only one flush at a time.
     pub(crate) fn begin<'a>(&'a self, in_flight: &'a InFlightFlushes) -> Running<'a> {
         self.running.store(self.asked.swap(0, Ordering::AcqRel), Ordering::Release);
         Running { submitted: self, in_flight }
     }
 
-    /// Gives the running flush a new id after it made progress. The disk counts as hung if the id
-    /// of the oldest unfinished flush stops changing, and a long flush must not trigger that.
+    /// Records that the running flush has made progress, by giving it a new id. The broker
+    /// considers the disk hung if its oldest unfinished flush keeps the same id for too long. The
+    /// new id keeps a slow flush from looking like a hung disk.
     pub(crate) fn note_progress(&self, in_flight: &InFlightFlushes) {
         if self.running.load(Ordering::Acquire) != 0 {
             in_flight.leave(self.running.swap(in_flight.enter(), Ordering::AcqRel));
@@ -210,9 +212,9 @@ impl Drop for ThreadFlusher {
         lock(&self.shared.0).stopped = true;
         self.shared.1.notify_all();
         for thread in self.threads.drain(..) {
-            // A job may drop the last reference to this flusher, so this code can run on a pool
-            // thread, which must not join itself. Ignore the result of the join: a job that panics
-            // aborts the process.
+            // Skip the current thread, which cannot wait for itself. This code runs on a pool
+            // thread if a job drops the last reference to the flusher. `join` cannot return an
+            // error here, because a job that panics aborts the process.
             if thread.thread().id() != std::thread::current().id() {
                 let _ = thread.join();
             }

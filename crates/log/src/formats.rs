@@ -1,8 +1,8 @@
 //! The versions of the file formats that this build reads and writes.
 //!
-//! A file's version is trusted only if the checksum over it is valid, because the two cases are
-//! handled differently: a newer format prevents the log from opening, while corruption is repaired.
-//! Future formats must therefore keep the magic, version and checksum at the same positions.
+//! A file in a newer format keeps the log from opening, while a corrupt file is repaired. To tell
+//! the two apart, a file's version is trusted only if the checksum that covers it is valid. Future
+//! formats must therefore keep the magic, version and checksum at the same positions.
 
 #[allow(deprecated, reason = "re-exports former names")]
 pub use crate::deprecated::START_POINT;

@@ -1,8 +1,8 @@
 //! Handling a full disk, the only write failure that is retried.
 //!
 //! A write that fails with ENOSPC has not harmed any durable data, and its contents are still in
-//! memory. So the log truncates the partial write and waits here until the broker asks it to retry.
-//! The same applies to creating and renaming files, and to files that are rewritten from scratch.
+//! memory. So the log truncates the partial write, and waits in [`SpaceWaiters`] until the broker
+//! asks it to retry. Creating a file, renaming one and rewriting one from scratch are retried too.
 //!
 //! A failed fsync of a file that stays in use is never retried, even on ENOSPC, because the file's
 //! contents are then unknown.
@@ -68,7 +68,7 @@ pub struct SpaceWaiters {
 /// A flush job whose last write hit a full disk.
 struct Waiting {
     job: Weak<dyn FlushJob>,
-    /// Whether a retry is already queued. A second one would only occupy a flusher thread.
+    /// Whether a retry of this job is already queued. Queuing another would waste a flusher thread.
     tries: bool,
 }
 

@@ -10,9 +10,9 @@
 //!
 //! - A [`Log`] holds the segments of one Raft group. Raft appends to it and truncates it, and
 //!   consumers read from it.
-//! - The [`VotesLog`] holds a [`VoteRecord`] for each Raft group: its term and vote, a commit
-//!   hint, and the *durable mark*, an index below which the log is known to be synced. All Raft
-//!   groups share the file, so one fsync covers many simultaneous elections.
+//! - The [`VotesLog`] holds a [`VoteRecord`] for each Raft group: its term and vote, its last known
+//!   commit position, and the *durable mark*, an index below which the log is known to be synced.
+//!   All Raft groups share the file, so one fsync covers many simultaneous elections.
 //! - A [`Flusher`](flusher::Flusher) runs the blocking writes and fsyncs on a thread pool.
 //! - The [`CacheBudget`] limits the memory that all logs use to cache recent entries.
 //! - A [`Disk`](disk::Disk) abstracts the file system. [`sim`] implements one in memory that can
@@ -38,9 +38,10 @@
 //! with [`LogTail::step`], and Raft's Log Matching Property (section 5.3) makes all replicas
 //! agree. Two more fields are derived in the same way:
 //!
-//! - The leader numbers its record proposals within a term with an *ordinal*. If one proposal is
-//!   dropped, later ones are out of order and become *void*: they stay in the log, but take no
-//!   offsets. This keeps a producer's batches from being appended with a gap.
+//! - In each term, the leader gives its proposals of records consecutive numbers (*ordinals*). If a
+//!   proposal is dropped, the replicas see a gap and treat the later ones as *void*: they stay in
+//!   the log, but their records get no offsets. So a producer's batch is never appended after an
+//!   earlier one was dropped.
 //! - The *chain checksum* is a running CRC over the whole log. A follower compares its value with
 //!   the leader's, which detects logs that diverged through corruption.
 //!
@@ -85,7 +86,8 @@
 //!
 //! - Indexes and offsets are contiguous, within a segment and across segments. Terms and append
 //!   times never decrease.
-//! - `durable mark <= synced end <= written end <= log end`, except while a log is being salvaged.
+//! - Each of these indexes is at most the next, except while a log is being salvaged: the durable
+//!   mark, the end of the synced entries, the end of the written entries, and the end of the log.
 //! - Completion callbacks run in append order, after the fsync that covers their entries, unless
 //!   the sync is deferred.
 //! - Every byte read from disk is verified against a CRC before it is served. Corrupt bytes cause

@@ -14,9 +14,10 @@ use crate::wire::Reader;
 
 /// The state at the end of a log: everything that the next entry's header depends on.
 ///
-/// Offsets are derived, not replicated. Every replica runs [`LogTail::step`] over the same entries,
-/// so Raft's Log Matching Property makes them agree on offsets, append times, checksums, and on
-/// which records to ignore because they were proposed out of sequence.
+/// The leader does not send offsets to its followers. Instead, every replica computes them by
+/// running [`LogTail::step`] over its entries. Raft's Log Matching Property guarantees that the
+/// entries are the same, so all replicas get the same offsets, append times and checksums. They
+/// also agree on which records to ignore because an earlier proposal is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogTail {
     /// The position of the last entry, or `None` if the log never had one.
@@ -26,8 +27,8 @@ pub struct LogTail {
     /// The term of the last entry. The sequence number in `ordinal_next` is valid only in this
     /// term.
     pub ordinal_term: Term,
-    /// The sequence number that the next entry with records must carry, if it is proposed in
-    /// `ordinal_term`. Each term starts at 0.
+    /// The sequence number that the leader of `ordinal_term` must give its next proposal of
+    /// records. The numbers restart at 0 in each term.
     pub ordinal_next: u64,
     /// The newest append time so far.
     pub append_time: Timestamp,

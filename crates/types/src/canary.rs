@@ -21,8 +21,8 @@ pub enum Canary {
     VoteOvertakesAppend,
     /// A restarted leader resumes leading in its old term.
     LeaderRestored,
-    /// An entry of records takes effect even though the leader's previous proposal is missing from
-    /// the log.
+    /// An entry's records are accepted even though an earlier proposal of the same leader is
+    /// missing from the log.
     OrdinalNotChecked,
     /// Consumers can read records above the high watermark.
     ReadAboveCommit,
@@ -45,8 +45,8 @@ pub enum Canary {
     DeposedLeaderServes,
     /// A purge deletes segments that still hold retained records.
     PurgeTakesRetained,
-    /// Deleting old segments removes one too many, including the checkpoint that the remaining log
-    /// was meant to start from.
+    /// When old segments are deleted, one segment too many is removed. Its checkpoint (snapshot),
+    /// from which the remaining log should start, is lost with it.
     PurgePassesStart,
     /// A delayed offset commit moves a consumer group's offset backwards.
     CommitGoesBack,

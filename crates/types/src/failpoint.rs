@@ -55,8 +55,9 @@ impl fmt::Display for Site {
     }
 }
 
-/// Every step that has failpoints, by file kind or component. To keep this list complete, a process
-/// with any failpoint enabled aborts when it reaches a step that is not listed.
+/// All operations that have failpoints, grouped by the kind of file or the component. The list must
+/// be complete: if any failpoint is enabled, the process aborts when it reaches an operation that
+/// is not listed.
 pub const STEPS: &[(&str, &[&str])] = &[
     // The log's file operations, by kind of file.
     ("segment", &["create", "write", "sync", "cut", "rename", "remove"]),
@@ -86,8 +87,8 @@ pub fn sites() -> impl Iterator<Item = Site> {
 fn phases(what: &str, step: &str) -> &'static [Phase] {
     match (what, step) {
         (_, "write") => &[Phase::Before, Phase::Half, Phase::After],
-        // Sending a response has only a `Before` failpoint. Losing the response after it was sent
-        // would be a network fault, not a crash.
+        // A process can be killed only before it sends a response. A response that is lost after it
+        // was sent is a network fault, which failpoints do not simulate.
         ("answer", _) => &[Phase::Before],
         _ => &[Phase::Before, Phase::After],
     }

@@ -92,8 +92,8 @@ impl FromStr for TopicId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        // More lenient than `Uuid::try_parse`: the four hyphens may be anywhere. Clients choose
-        // some ids, so a stricter parser could reject requests that are accepted today.
+        // Unlike `Uuid::try_parse`, accept the four hyphens at any position. Some topic ids are
+        // chosen by clients, so a stricter parser could break clients that work today.
         let hex = text.replace('-', "");
         if hex.len() != 32 || text.len() != 36 {
             return Err(InvalidId);
@@ -109,7 +109,8 @@ pub struct InvalidId;
 
 /// The id of a Raft group: a topic partition, the metadata log, or a consumer group coordinator.
 ///
-/// Internal Raft groups use reserved topic ids, which no version 4 UUID can equal.
+/// The last two are internal Raft groups. They use reserved topic ids, which cannot collide with
+/// the random (version 4) UUID of an ordinary topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RaftGroupId {
     /// The topic, or a reserved id.

@@ -29,8 +29,8 @@ pub fn repeated() -> u64 {
     REPEATED.load(Ordering::Relaxed)
 }
 
-/// Decides whether to duplicate the message that the caller is about to send. If so, returns how
-/// many messages this process has duplicated before it.
+/// Decides whether to duplicate the message that the caller is about to send. Returns `None` if
+/// not. Otherwise returns the number of messages that this process has duplicated so far.
 pub fn is_due() -> Option<u64> {
     if ON.load(Ordering::Relaxed) == 0 {
         return None;

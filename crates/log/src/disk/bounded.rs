@@ -1,8 +1,8 @@
 //! A disk that keeps a bounded number of file descriptors open.
 //!
-//! A broker can host more replicas than it may open files. [`BoundedDisk`] closes the descriptor
-//! behind an idle handle when another file needs one, and reopens it on the next use. Callers
-//! cannot tell:
+//! A broker may host more replicas than its limit on open files allows. So when a file must be
+//! opened, [`BoundedDisk`] closes the descriptor of an idle file, and reopens that file on its next
+//! use. Callers keep their file handles and notice nothing, because of two guarantees:
 //!
 //! - **No fsync error is lost.** The kernel reports a failed writeback only to descriptors that
 //!   were open at the time. So a file with unsynced writes is synced before it is closed, and if
@@ -11,10 +11,11 @@
 //!   that is removed or replaced has no name to reopen it by, so its descriptor stays open until
 //!   the handle is dropped. All renames and removals must go through this disk.
 //!
-//! The bound is soft: if every descriptor is in use, one more is opened. An operation on an open
-//! file takes only the lock of its own handle, and does not hold it during the I/O.
+//! The limit can be exceeded: if all open files are in use, one more is opened. An operation on an
+//! open file takes only the lock of its own handle, and does not hold it during the I/O.
 //!
-//! Lock order: a handle's lock, then the table's. The locks of other handles are only tried.
+//! Lock order: first a handle's lock, then the lock of the table that lists all handles. A thread
+//! that holds one handle's lock takes another handle's only with `try_lock`.
 
 mod handle;
 mod table;
@@ -41,8 +42,9 @@ impl BoundedDisk {
         Self { pool: Arc::new(Pool::new(disk, open_files_max)) }
     }
 
-    /// Runs `change`, which renames the path `from` to `to`, or removes `from` if `to` is `None`.
-    /// Then updates the paths at which the affected file handles reopen their files.
+    /// Renames or removes the path `from` by calling `change`. `to` is the new path, or `None` for
+    /// a removal. Afterwards, updates the affected file handles so that they can still find their
+    /// files.
     fn change_name(
         &self,
         from: &Path,
@@ -50,13 +52,13 @@ impl BoundedDisk {
         change: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let handles = self.pool.table.begin_change(from, to);
-        // Keep the affected files open during the change, because they cannot be reopened until the
-        // table of handles has their new paths. Ignore a failure to open one here: the handle's
-        // owner gets an error when it next uses the file.
+        // Keep the affected files open during the rename or removal. Until it ends, their handles
+        // still have the old paths and could not reopen them. If a file cannot be opened here,
+        // ignore the error: the handle's owner gets one when it next uses the file.
         let _open: Vec<_> = handles.iter().map(|handle| handle.file(&self.pool)).collect();
         let changed = change();
-        // If the change failed, we don't know which path each affected file has, so we could not
-        // reopen it. Its descriptor therefore stays open until its handle is dropped.
+        // After a failed rename or removal, we don't know where the affected files are, so we could
+        // not reopen them. They therefore stay open until their handles are dropped.
         self.pool.table.end_change(from, to, changed.is_ok());
         changed
     }

@@ -96,8 +96,8 @@ pub trait File: Send + Sync + Debug {
     }
 }
 
-/// Removes a file if it exists, and returns whether it did. Callers then need not first list the
-/// directory, which may hold many segments.
+/// Removes a file if it exists, and returns whether it existed. This saves callers from listing the
+/// directory first, which is slow if it holds many segments.
 pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
     match disk.remove_file(path) {
         Ok(()) => Ok(true),
@@ -115,8 +115,9 @@ pub(crate) fn is_unreadable(err: &io::Error) -> bool {
     err.raw_os_error() == Some(EIO)
 }
 
-/// Runs a read-only call, and retries it once on EIO. Unreadable data is treated as corrupt, so
-/// without the retry one transient error could quarantine a replica that the quorum needs.
+/// Runs a read-only call, and retries it once on EIO. Unreadable data counts as corrupt and takes
+/// its replica out of service. Without the retry, one transient error could therefore cost a Raft
+/// group its quorum.
 fn retry_on_eio<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     match call() {
         Err(error) if is_unreadable(&error) => {
@@ -157,8 +158,9 @@ pub fn read_up_to(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Result<Ve
     Ok(bytes)
 }
 
-/// Reads `range` of a file and writes it back unchanged. This marks the pages dirty, so that the
-/// next fsync writes them even if an earlier, failed fsync left them marked clean.
+/// Reads `range` of a file and writes it back unchanged, so that the next fsync writes it to disk.
+/// After a failed fsync, the kernel treats the unwritten pages as clean, and later fsyncs skip them
+/// unless they are modified again.
 pub(crate) fn rewrite(file: &dyn File, range: Range<u64>) -> io::Result<()> {
     let mut position = range.start;
     let bytes_max = range.end.saturating_sub(range.start).min(REWRITE_BYTES as u64) as usize;

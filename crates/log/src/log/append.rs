@@ -108,9 +108,11 @@ fn place_all(
 }
 
 impl State {
-    /// Caches one entry, decides whether it starts a new segment, and returns its memory cost. That
-    /// decision cannot wait for the flush: the state machine may apply the entry first, and must
-    /// know where segments start so that it can write their checkpoints.
+    /// Adds an entry to the cache, and returns how much memory it uses.
+    ///
+    /// This also decides whether the entry starts a new segment. The state machine must know where
+    /// segments start, because it takes a snapshot (checkpoint) there. It may apply the entry
+    /// before the entry is flushed, so the flush would be too late to decide.
     fn cache_entry(
         &mut self,
         entry: NewEntry,

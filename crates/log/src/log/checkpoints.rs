@@ -90,8 +90,8 @@ impl Log {
         oldest.map(|index| self.checkpoint_at(index)).transpose()
     }
 
-    /// The position of the entry just before the newest checkpoint. That entry was applied, so it
-    /// is known to be committed. Does no I/O.
+    /// The term and index of the last entry that the newest checkpoint covers. The state machine
+    /// has applied that entry, so it is known to be committed. Does no I/O.
     #[must_use]
     pub fn newest_checkpoint_position(&self) -> Option<LogPosition> {
         let state = self.state();
@@ -149,8 +149,9 @@ impl State {
         })
     }
 
-    /// The first queued checkpoint, if it can be written to disk now. That requires its segment to
-    /// have a written entry, which implies that all earlier segments are synced.
+    /// Returns the first queued checkpoint, if it may be written to disk now. A checkpoint must
+    /// wait until all entries before it are synced. They are once the first entry of its segment
+    /// has been written.
     fn next_checkpoint(&mut self) -> Option<Checkpoint> {
         if self.poison.is_some() {
             return None;

@@ -27,15 +27,16 @@ use crate::entry::{Entry, Header, Kind, NewEntry};
 use crate::envelope::Part;
 use crate::error::Error;
 
-/// The memory overhead of one key in the map from keys to their newest offsets (the offset map).
+/// The memory that compaction uses for each record key that it tracks, in addition to the key
+/// itself.
 const KEY_BYTES: usize = 64;
 
 /// The memory limits of a compaction pass.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactLimits {
-    /// The memory limit of the map from each key to its newest offset, in bytes. When the map is
-    /// full, the pass compacts only up to the offset that it has reached. The next pass continues
-    /// from there and rereads all segments.
+    /// The most bytes of memory that a compaction pass may use to track each key's newest offset.
+    /// When it reaches this limit, the pass compacts only the records that it has read so far. The
+    /// next pass continues from there, and has to read all segments again.
     pub keys_bytes_max: usize,
     /// The maximum decompressed size of a batch. Larger batches are not compacted.
     pub inflate_bytes_max: usize,
@@ -70,8 +71,8 @@ pub struct Compaction {
     log: Arc<Log>,
     since: u64,
     rule: Rule,
-    /// The offsets up to which this pass should compact the log. It stops short of them if the map
-    /// from keys to their newest offsets reaches its memory limit.
+    /// The offsets up to which this pass should compact the log. The pass stops earlier if it
+    /// reaches its memory limit for tracking keys.
     goal: Compacted,
     phase: Phase,
     report: CompactReport,
@@ -81,7 +82,8 @@ pub struct Compaction {
 #[derive(Debug)]
 struct Rule {
     limits: CompactLimits,
-    /// The offset map: each key's newest offset between the end of the previous pass and `end`.
+    /// The newest offset of each key, among the records from the end of the previous compaction
+    /// pass up to `end`.
     newest: HashMap<Bytes, Offset>,
     keys_bytes: usize,
     /// Records at or above this offset are kept.
@@ -304,8 +306,9 @@ impl Rule {
         Ok(takes)
     }
 
-    /// Keeps all tombstones from `offset` on, because the batch there cannot be decoded. That batch
-    /// may hold older values of the deleted keys, which would reappear without the tombstones.
+    /// Keeps all tombstones from `offset` on. Called when the batch at `offset` cannot be decoded,
+    /// and so cannot be compacted. That batch may hold old values of keys that were deleted later.
+    /// Removing their tombstones would bring those values back.
     fn keep_tombstones_from(&mut self, offset: Offset) {
         self.tombstones_to = self.tombstones_to.min(offset);
     }
@@ -356,8 +359,9 @@ impl Rule {
     }
 }
 
-/// The batches of an entry that can be compacted, with their assigned offsets. Returns none for an
-/// entry whose records the log ignores ([`Header::void`]), because they have no offsets.
+/// Returns the record batches of an entry, each with a header that has its assigned offsets. The
+/// list is empty if the log ignores the entry's records ([`Header::void`]), because such records
+/// have no offsets.
 fn batches(entry: &Entry) -> Result<Vec<(Info, Bytes)>, Error> {
     if entry.header.kind != Kind::Records || entry.header.void {
         return Ok(Vec::new());
@@ -383,9 +387,9 @@ fn each_key(
     batch::each_key(part, inflate_bytes_max, each).is_ok()
 }
 
-/// Returns a record's offset in the partition. The bytes of a cached batch may not have their
-/// assigned base offset yet, so the decoded `offset` is relative to `base`, the base offset in
-/// those bytes.
+/// Converts a decoded record's `offset` to its real offset in the partition. A cached batch may
+/// still have the base offset that its producer sent (`base`), and its records are decoded relative
+/// to that. `info` has the base offset that the log assigned.
 fn placed(info: &Info, base: Offset, offset: Offset) -> Offset {
     info.base_offset.plus(offset.0 - base.0)
 }

@@ -10,8 +10,9 @@ use crate::disk::{self, Disk};
 use crate::error::Error;
 use crate::wire::Reader;
 
-/// How far a log is compacted. Offsets that are too low only cause repeated work. Offsets that are
-/// too high would let compaction remove tombstones while the records that they delete still exist.
+/// The offsets up to which a log is compacted. Understating them is safe, and only makes compaction
+/// repeat work. Overstating them is not: compaction could then remove a tombstone while older
+/// records of its key still exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compacted {
     /// Below this offset, each key has at most one record.
@@ -20,7 +21,7 @@ pub struct Compacted {
     pub tombstones_to: Offset,
 }
 
-/// The file's name in the log's directory. Its layout:
+/// The name of the file, in the log's directory, that stores the compaction progress. Its layout:
 ///
 /// ```text
 ///  0  magic          8  "tidecmpt"
@@ -87,15 +88,15 @@ impl Log {
         self.state().compacted
     }
 
-    /// How many times a repair, truncation or reset has invalidated the record of how far the log
-    /// is compacted.
+    /// How many times the log's compaction progress has been invalidated. That happens when the log
+    /// is repaired, truncated or replaced with a snapshot.
     pub(super) fn uncompactions(&self) -> u64 {
         self.state().uncompactions
     }
 
-    /// Saves how far a compaction pass got. `since` is the value of [`Log::uncompactions`] when the
-    /// pass began. If that has changed, the log was modified during the pass and nothing is saved.
-    /// Blocks.
+    /// Saves how far a compaction pass got, unless the log was repaired, truncated or replaced
+    /// during the pass. To detect that, the caller passes in `since` the value that
+    /// [`Log::uncompactions`] had when the pass began. Blocks.
     pub(super) fn note_compacted(&self, compacted: Compacted, since: u64) -> io::Result<()> {
         let _maintenance = lock(&self.maintenance_lock);
         if self.uncompactions() != since || self.poisoned().is_some() {

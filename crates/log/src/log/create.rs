@@ -53,11 +53,12 @@ impl NewLog {
         built.map_err(OpenError::failed("create", directory(&env.data, group)))
     }
 
-    /// Durably installs new logs of one broker: writes their vote records and renames their
-    /// directories, with three fsyncs in total. Returns one result per log, in order. Blocks.
+    /// Finishes creating several logs of one broker: adds them to `votes.log` and renames their
+    /// temporary directories into place. This takes three fsyncs in total. Returns one result per
+    /// log, in order. Blocks.
     ///
-    /// After a crash, each log is either complete or absent. After an error, a log may already have
-    /// its vote record. It must then be opened instead of being built again.
+    /// After a crash, each log is either complete or absent. After an error, a log may already be
+    /// recorded in `votes.log`. The caller must then open that log instead of building it again.
     #[must_use]
     pub fn place_all(logs: Vec<Self>) -> Vec<Result<Arc<Log>, OpenError>> {
         let logs: Vec<_> = logs.into_iter().map(|new| new.0).collect();
@@ -156,8 +157,9 @@ pub(super) fn build(env: &Env, head: Head, checkpoint: &Checkpoint) -> Result<Se
     Ok(segment)
 }
 
-/// Creates `<group>.new` with one segment, which `fill` must sync. The directory's contents are
-/// then durable, but the caller must still sync its parent. If the disk is full, the directory is
+/// Creates the temporary directory `<group>.new` with one segment, and passes the segment to
+/// `fill`, which must sync it. On success the directory's contents are durable, but the caller must
+/// still sync the data directory that holds it. If the disk is full, the temporary directory is
 /// removed.
 fn build_with<T>(
     env: &Env,
@@ -167,8 +169,8 @@ fn build_with<T>(
 ) -> Result<T, Failure> {
     let dir = sibling_dir(env, head.group, "new");
     let built = lay_out(env, &dir, head, checkpoint).and_then(|segment| {
-        // On ENOSPC the new segment file is deleted and a retry starts from scratch, so here even a
-        // failed fsync is safe to retry.
+        // `fill` calls fsync, which normally must not be retried. Here it may be if the disk was
+        // full, because the new segment file is then deleted and the retry starts from scratch.
         let filled = fill(segment).map_err(Failure::of_write)?;
         env.disk.sync_dir(&dir)?;
         Ok(filled)
@@ -204,8 +206,8 @@ fn lay_out(
 
 /// Replaces the log's directory with `<group>.new`.
 ///
-/// Between the two renames the log has no directory. After a crash there, recovery does the second
-/// rename.
+/// This takes two renames: the current directory to `<group>.old`, then `<group>.new` into its
+/// place. If the broker crashes between them, recovery does the second rename.
 pub(super) fn switch(env: &Env, group: RaftGroupId) -> io::Result<()> {
     let (dir, old) = (directory(&env.data, group), sibling_dir(env, group, "old"));
     disk::remove_tree(&*env.disk, &old)?;

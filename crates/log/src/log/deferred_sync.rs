@@ -3,9 +3,10 @@
 //! Appends complete as soon as they are written. They are synced about a second later, or sooner if
 //! many bytes accumulate, while the log keeps accepting appends.
 //!
-//! After a power loss, the log may lack entries that it acknowledged. So before the first deferred
-//! sync, the log durably sets `runs_ahead` in its vote record. The broker checks that flag after a
-//! power loss and calls [`Log::mark_behind`].
+//! After a power loss, the log may lack entries that it acknowledged. So before it first
+//! acknowledges an unsynced entry, the log durably sets a flag (`runs_ahead`) in `votes.log`. After
+//! a power loss, the broker calls [`Log::mark_behind`] for each log with that flag, which makes the
+//! replica catch up before it votes.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,9 +20,10 @@ use crate::entry::Kind;
 use crate::flusher::FlushJob;
 use crate::segment::Segment;
 
-/// Once this many bytes are unsynced, they are synced without waiting for the once-a-second sync. A
-/// smaller value causes more fsyncs. With a larger one, the disk idles between syncs, and rolling a
-/// segment, which waits for a full sync, takes longer.
+/// A log that acknowledges entries before syncing them normally syncs once a second. It syncs
+/// sooner once this many bytes are unsynced. A smaller value causes more fsyncs. A larger value
+/// leaves the disk idle between syncs. It also slows down segment rolls, which wait until all data
+/// is synced.
 const OVERDUE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// The state of one log's deferred syncs, which happen after the appends were acknowledged.
@@ -98,8 +100,8 @@ impl Log {
 
     /// Syncs the entries written so far, without blocking further writes.
     fn sync_deferred(&self) {
-        // Block truncation during the sync. Otherwise we could record entries as synced that were
-        // removed meanwhile, and recovery would report them as lost.
+        // Keep the log from being truncated during the sync. Otherwise we could record truncated
+        // entries as synced, and recovery would then report them as lost.
         let _maintenance = lock(&self.maintenance_lock);
         let (segment, end) = {
             let state = self.state();
@@ -109,8 +111,8 @@ impl Log {
             (Arc::clone(state.last()), state.written.next_index())
         };
         let bytes = segment.end();
-        // A concurrent flush may write more entries to this segment and then roll it. That flush
-        // syncs those entries itself.
+        // This sync need not cover entries that a concurrent flush adds to the segment. If that
+        // flush rolls the segment, it syncs them first.
         if let Err(err) = self.sync_segment(&segment) {
             self.poison(err);
             self.mark_behind_if_unsynced();
@@ -123,16 +125,16 @@ impl Log {
         self.env.votes.raise_mark(self.group, state.synced_end);
     }
 
-    /// After an I/O failure, writes a marker file if the log has unsynced entries. Acknowledged
-    /// entries may then be gone at the next startup even without a power loss, and the marker makes
-    /// the replica catch up before it rejoins its Raft group.
+    /// Called after an I/O failure. If the log has unsynced entries, they may be gone at the next
+    /// startup, although they were acknowledged. In that case this writes a marker file, which
+    /// makes the replica catch up before it rejoins its Raft group.
     pub(super) fn mark_behind_if_unsynced(&self) {
         if self.state().is_synced() {
             return;
         }
         if let Err(err) = Self::mark_behind(&self.env, self.group) {
-            // The marker could not be written. The log has already failed, so it keeps reporting
-            // its first error instead of this one.
+            // The marker file could not be written. This error is not passed on to callers: the log
+            // has already failed, and keeps reporting the error that caused that.
             self.poison(io::Error::other(err));
         }
     }
@@ -169,8 +171,9 @@ impl Log {
         }
     }
 
-    /// Fails the log permanently if the sync failed. This must happen under the sync lock: the
-    /// kernel reports the error only once, so the next sync would falsely succeed.
+    /// Fails the log permanently if `synced`, the result of an fsync, is an error. The caller must
+    /// still hold the sync lock. The kernel reports a write error only once, so an fsync that ran
+    /// before the log was marked as failed would falsely succeed.
     fn poison_on_failure(&self, synced: io::Result<()>) -> io::Result<()> {
         synced.map_err(|err| {
             let poison = Arc::clone(self.state().poison.get_or_insert_with(|| Arc::new(err)));

@@ -8,7 +8,8 @@ use super::Log;
 use super::env::SegmentInfo;
 
 impl Log {
-    /// Returns the offset up to which retention may delete closed segments at `now`.
+    /// Applies the retention limits at the time `now`, and returns the offset below which closed
+    /// segments may be deleted. Returns `None` if no segment may be deleted.
     ///
     /// As in Kafka, a segment may be deleted if its newest append time is older than `retention`,
     /// or if the remaining segments would still hold at least `bytes`.

@@ -23,8 +23,8 @@ pub type Done = Box<dyn FnOnce(Result<(), Arc<io::Error>>) + Send>;
 /// A callback that runs after each flush. It has the same restrictions as [`Done`].
 pub type Listener = Arc<dyn Fn() + Send + Sync>;
 
-/// Returns the generation of each new segment file: a number that seeds the file's CRCs.
-/// Generations are random in production and reproducible in tests.
+/// A function that returns a number for each new segment file: the file's generation, which seeds
+/// its CRCs. The numbers are random in production and reproducible in tests.
 pub type Generations = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The broker-wide resources that a log uses.
@@ -84,9 +84,9 @@ impl Config {
 pub struct Opened {
     /// The recovered log.
     pub log: Arc<Log>,
-    /// How many bytes recovery discarded as an incomplete last write (a torn tail). If the segment
-    /// reuses an old file, this includes the old data after that write. See also
-    /// [`Log::has_torn_marker`].
+    /// How many bytes recovery discarded from the end of the log, because a crash had interrupted
+    /// the last write (a torn tail). If the segment reuses the file of a deleted segment, the count
+    /// includes the rest of that file's old data. See also [`Log::has_torn_marker`].
     pub torn_bytes: u64,
     /// The indexes of corrupt checkpoints, which were removed. Their segments now have no
     /// checkpoint.

@@ -17,9 +17,10 @@ use crate::segment::{Head, Segment};
 impl FlushJob for Log {
     fn flush(&self) {
         let _flush = lock(&self.flush_lock);
-        // Mark the flush as running before taking the pending entries, so that later appends submit
-        // a new job. Do it only once we hold the flush lock: a hung file then blocks at most one
-        // more flusher thread, and the others stay free for other logs.
+        // Mark the flush as running before taking the pending entries, so that later appends queue
+        // a new flush. Do so only after taking the flush lock. If the log's file hangs, only one
+        // more flusher thread then waits for that lock, and the other threads stay free for other
+        // logs.
         let _running = self.submitted.begin(self.env.votes.in_flight());
         // The order matters on a nearly full disk: log entries get the remaining space first, then
         // checkpoint files, then index files.
@@ -146,9 +147,10 @@ impl Log {
         self.me.clone()
     }
 
-    /// Notifies listeners, records how far the log is synced and updates the cache. Does nothing if
-    /// the log's written end and synced end still equal `before`. This runs after the completion
-    /// callbacks, so it does not delay them.
+    /// Finishes a flush: notifies the listeners, records how far the log is synced, and lets the
+    /// cache evict the written entries. `before` holds the indexes up to which the log was written
+    /// and synced before the flush. If neither has advanced, this does nothing. It runs after the
+    /// appends' callbacks, so that it does not delay them.
     fn flushed(&self, before: (LogIndex, LogIndex)) {
         let (written_end, synced_end, listeners, last) = {
             let state = self.state();
@@ -203,7 +205,8 @@ impl Log {
         syncs: bool,
     ) -> Result<(), Failure> {
         while let Some(first) = pending.first() {
-            // The new segment already exists if an earlier attempt created it and then hit ENOSPC.
+            // Roll if this entry starts a new segment. An earlier flush may have rolled already,
+            // and then found the disk full.
             if first.begins && segment.first_index() != first.header.position.index {
                 if segment.release_preallocated()? {
                     self.sync_segment(&segment)?;
@@ -225,8 +228,7 @@ impl Log {
         if syncs { Ok(self.sync_written()?) } else { Ok(()) }
     }
 
-    /// Creates the file for the segment that the next unwritten entry starts, and makes that
-    /// segment the active one.
+    /// Rolls the log: creates a new active segment, which starts with the next entry to be written.
     fn roll(&self) -> Result<Arc<Segment>, Failure> {
         let log_tail =
             *self.state().planned.front().expect("an entry that begins a segment planned it");

@@ -134,8 +134,8 @@ impl Log {
         Some(wanted.map(|(_, cached)| cached.entry()).collect())
     }
 
-    /// Returns entries from the cache or from disk. Record bodies on disk are verified, but are
-    /// returned as references to load later. May block.
+    /// Returns entries from the cache or from disk. Records on disk are verified but not kept in
+    /// memory: their entries hold a reference from which the caller can load them later. May block.
     ///
     /// Returns at least one entry if the range has any, and up to `bytes_max` bytes of bodies.
     pub fn entries(&self, range: Range<LogIndex>, bytes_max: usize) -> Result<Vec<Entry>, Error> {
@@ -210,8 +210,8 @@ impl Log {
             if !budget.take(entry.envelope.table.body_bytes() as usize) && !entries.is_empty() {
                 return false;
             }
-            // The base offsets of the batches need not be set here. They were set before the
-            // batches were written, and the CRC in the entry's header covers them.
+            // Unlike cached batches, batches that are read from disk already have their base
+            // offsets. The CRC in the entry's header has verified those offsets.
             let body = body(segment, &entry);
             let original = entry.envelope.table.original;
             entries.push(Entry { header, batches: entry.batches, body, original });
@@ -223,9 +223,9 @@ impl Log {
         Ok(entries)
     }
 
-    /// Calls `each` for the entries from the scanner's position on, continuing into later segments,
-    /// until it returns `false`. Verifies that each entry follows the previous one, also across
-    /// segments.
+    /// Calls `each` for every entry from the scanner's position on, until `each` returns `false`.
+    /// The scan continues into later segments. It fails if an entry does not directly follow the
+    /// previous one.
     pub(super) fn walk(
         &self,
         mut segment: Arc<Segment>,

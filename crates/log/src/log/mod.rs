@@ -72,9 +72,9 @@ pub struct Log {
     state: Mutex<State>,
     /// The flush lock, held while writing to the active segment.
     flush_lock: Mutex<()>,
-    /// The maintenance lock. Only one of these runs at a time: truncating the log, deleting old
-    /// segments, replacing the log with a snapshot, or syncing entries that were already
-    /// acknowledged.
+    /// The maintenance lock, which keeps these operations from running concurrently: truncating the
+    /// log, deleting old segments, replacing the log with a snapshot, and syncing entries that were
+    /// already acknowledged.
     maintenance_lock: Mutex<()>,
     /// The sync lock, which allows only one fsync at a time. The kernel reports a writeback error
     /// only once, so a concurrent second fsync could falsely succeed.

@@ -79,8 +79,8 @@ impl Log {
     ) -> Result<Read, Error> {
         let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
         let scanner = segment.seek(chunk, |points| points.by_offset(from))?;
-        // The index is sparse, so the scan starts a little before the first wanted entry. Read
-        // extra bytes to make up for that.
+        // The segment's index is sparse, so the scan may start a little before offset `from`. Make
+        // the first disk read larger, so that it still reaches all the requested records.
         let scanner = scanner.at_once(chunk + CHUNK_BYTES);
         let mut budget = ByteBudget(bytes_max);
         let mut last_bytes = 0;
@@ -101,8 +101,8 @@ impl Log {
                 read.next = info.next_offset();
                 last_bytes = bytes.len();
             }
-            // Stop if another batch as large as the last one would exceed the size limit. The next
-            // batch probably would too, so reading it would be wasted I/O.
+            // Continue only if the size limit leaves room for another batch as large as the last
+            // one. Otherwise the next batch is unlikely to fit, and reading it would waste I/O.
             read.next < end && budget.0 >= last_bytes
         })?;
         Ok(read)
@@ -200,9 +200,9 @@ impl Log {
 /// The maximum decompressed size of a batch that is searched record by record.
 const DECOMPRESSED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Finds the first record of a batch at or after both `start` and `timestamp`. Falls back to the
-/// batch's first offset if the batch is too large or malformed. Returns `None` if no record
-/// matches, which compaction can cause.
+/// Finds the first record in a batch whose offset is at least `start` and whose timestamp is at
+/// least `timestamp`. If the batch is too large or malformed, returns its first offset that is at
+/// least `start`. Returns `None` if no record matches, for example because compaction removed it.
 fn record_at(
     info: &Info,
     bytes: &Bytes,
@@ -254,8 +254,8 @@ impl State {
         Some(batches)
     }
 
-    /// The segment that holds offset `from`. Segments without records share their base offset with
-    /// the next one, so this picks the last match.
+    /// The segment that holds offset `from`. A segment without records has the same base offset as
+    /// the next one, so this picks the last segment whose base offset is at most `from`.
     fn segment_from(&self, from: Offset) -> Arc<Segment> {
         let behind = self.segments.partition_point(|s| s.base_offset() <= from);
         Arc::clone(&self.segments[behind.saturating_sub(1)])

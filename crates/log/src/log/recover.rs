@@ -5,16 +5,17 @@
 //! is truncated. A corrupt entry was durable and may be committed, so the replica must be
 //! quarantined instead. An invalid entry at index `i` is corrupt if any of these holds:
 //! - It is in a closed segment, which was fully synced before the next segment was created.
-//! - `i` is below the durable mark in the votes file.
-//! - A later entry in the same file (same generation, higher index) records that `i` was already
-//!   synced when that entry was written.
+//! - `i` is below the index up to which `votes.log` records the log as synced.
+//! - A valid entry with a higher index follows in the same segment, and its header says that `i`
+//!   was already synced when that entry was written.
 //!
 //! Otherwise it is torn. Valid entries after it prove nothing by themselves: one fsync covers many
 //! entries, and a power loss can keep the last sectors of a write while losing the first.
 //!
-//! Corruption in the very last flush, before the durable mark covers it, cannot be distinguished
-//! locally from a torn write. Recovery therefore leaves a marker (see [`super::torn`]), and the
-//! replica compares its log with the other replicas before it votes.
+//! One case remains ambiguous. If the very last flush is corrupted before `votes.log` records it as
+//! synced, it looks exactly like a torn write. So when recovery truncates a torn entry, it leaves a
+//! marker file (see [`super::torn`]). The replica then compares its log with the other replicas
+//! before it votes.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -101,8 +102,9 @@ impl Log {
 pub(super) enum Purpose {
     /// The replica rejoins its Raft group with the recovered entries.
     Open,
-    /// The replica is being repaired, and fetches the missing entries from the leader before it
-    /// rejoins. A discarded torn tail therefore need not be recorded in a marker file.
+    /// The replica is being repaired, and will fetch all missing entries from the leader before it
+    /// rejoins its Raft group. So if recovery discards an incomplete last write, it need not record
+    /// that in a marker file.
     Salvage,
 }
 
@@ -231,8 +233,9 @@ impl Recovery<'_> {
         Ok(Some(Segment::new(Arc::clone(disk), path, head, writer, bytes)))
     }
 
-    /// Removes the files that were left behind when a crash interrupted the deletion of old
-    /// segments. Any other checkpoint file without its segment means that the segment was lost.
+    /// Removes index and checkpoint files that have no segment, which a crash during the deletion
+    /// of old segments can leave behind. Fails if such a checkpoint lies after `first`, the log's
+    /// first index, because its segment must then have been lost.
     fn sweep(&self, names: &Names, first: LogIndex) -> Result<(), OpenError> {
         let remove = |index: LogIndex, extension| {
             let path = self.dir.join(file_name(index, extension));
@@ -273,8 +276,9 @@ impl Recovery<'_> {
                         base = n;
                         continue;
                     }
-                    // Only the first segment's checkpoint is essential, so delete this corrupt one.
-                    // The state machine writes it again if it reapplies the entries at that point.
+                    // This checkpoint is corrupt, but the log needs only its first segment's
+                    // checkpoint, so delete the file. The state machine recreates it if it applies
+                    // this part of the log again.
                     Err(_) if n > 0 => {
                         self.env.disk.remove_file(&path).map_err(self.io("remove", &path))?;
                         self.damaged_starts.push(index);
@@ -310,8 +314,8 @@ impl Recovery<'_> {
         })
     }
 
-    /// Verifies the segments from position `base` in `segments` on, and truncates an incomplete
-    /// last write. Returns the state at the end of the log.
+    /// Verifies the entries of `segments[base..]`, and truncates an incomplete last write. Returns
+    /// the state at the end of the log.
     fn scan(
         &mut self,
         segments: &VecDeque<Arc<Segment>>,
@@ -408,11 +412,12 @@ impl Recovery<'_> {
         }
         segment.set_index(index);
         if is_last {
-            // Truncate even if the length looks right: an earlier truncation may not be durable.
+            // Truncate even if the file already has the right length. The previous process may have
+            // truncated it without syncing.
             file.set_len(position).map_err(self.io("truncate", &segment.path))?;
-            // The previous process's last writes may be only in the page cache. After a failed
-            // fsync the kernel marks those pages clean, so rewrite them to make our fsync cover
-            // them.
+            // The previous process's last writes may exist only in the page cache. If that
+            // process's fsync failed, the kernel treats the pages as clean, and our fsync would
+            // skip them. Write them again so that it doesn't.
             disk::rewrite(&*file, safe_end..position).map_err(self.io("rewrite", &segment.path))?;
             file.sync_all().map_err(self.io("sync", &segment.path))?;
         }

@@ -1,8 +1,9 @@
 //! Segment recycling: keeps the files of deleted segments and reuses them for new segments.
 //!
-//! The broker cleans each log periodically, and each cleaning starts a new *round*. A log keeps at
-//! most as many files as it created segments in recent rounds, so an idle log keeps none. Files
-//! expire after a few rounds, because deleted records must eventually leave the disk.
+//! Time is counted in *rounds*: a new round starts with each of the broker's periodic cleanups of
+//! the log. The log keeps at most one file for each segment that it created in the last few rounds,
+//! so an idle log keeps none. A kept file is deleted after a few rounds, because deleted records
+//! must eventually leave the disk.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,9 +16,9 @@ use crate::error::Error;
 use crate::full_disk::Failure;
 use crate::segment::{Head, RECYCLED, Segment};
 
-/// The number of periodic cleanings (rounds) for which a deleted segment's file may be kept for
-/// reuse. With fewer, only the busiest logs reuse files. With more, deleted records stay on disk
-/// longer.
+/// How long a deleted segment's file may be kept for reuse, counted in periodic log cleanups
+/// (rounds). With a lower value, only the busiest logs would reuse files. With a higher value,
+/// deleted records would stay on disk longer.
 pub const RECYCLE_ROUNDS: usize = 6;
 
 /// The files of deleted segments that a log keeps, so that new segments can reuse them.
@@ -26,12 +27,14 @@ pub(super) struct RecycledFiles {
     /// The maximum number of files to keep.
     max: usize,
     round: usize,
-    /// The number of segments created in each of the last few cleaning intervals, as a ring buffer.
+    /// How many segments the log created between one periodic cleanup and the next, for the last
+    /// few cleanups. This is a ring buffer.
     begun: [usize; RECYCLE_ROUNDS],
     /// The files available for reuse, oldest first.
     kept: VecDeque<RecycledFile>,
-    /// Set while the active segment reuses a file that may still hold a deleted segment's data. The
-    /// value is the cleaning round in which that segment was deleted.
+    /// Set while the active segment reuses the file of a deleted segment, whose data may still be
+    /// in the file. The value is the number of the periodic cleanup (`round`) in which that segment
+    /// was deleted.
     taken: Option<usize>,
 }
 
@@ -67,9 +70,12 @@ impl RecycledFiles {
 }
 
 impl Log {
-    /// Starts the next cleaning round, during which up to `max` files of deleted segments are kept
-    /// for reuse. Before the first call, none are kept. Returns whether any kept data has expired,
-    /// so that [`Log::drop_recycled`] must be called. Does no I/O.
+    /// Ages the files of deleted segments that the log keeps for reuse. Call this once per periodic
+    /// cleanup of the log. Until the next call, the log keeps up to `max` such files. Before the
+    /// first call, it keeps none. Does no I/O.
+    ///
+    /// Returns `true` if the data of a deleted segment has now been kept for too long. The caller
+    /// must then call [`Log::drop_recycled`].
     pub fn age_recycled(&self, max: usize) -> bool {
         let mut state = self.state();
         // A log that has failed or was closed must not touch its files. The next recovery removes
@@ -85,8 +91,8 @@ impl Log {
         oldest.is_some_and(|oldest| files.is_overdue(oldest.round)) || files.is_taken_overdue()
     }
 
-    /// Removes the remaining data of segments that were deleted [`RECYCLE_ROUNDS`] rounds ago, or
-    /// of all deleted segments if recycling is off. Blocks.
+    /// Removes the data of deleted segments from disk once it has been kept for [`RECYCLE_ROUNDS`]
+    /// periodic cleanups. If file reuse is turned off, removes all such data. Blocks.
     ///
     /// # Errors
     /// An I/O error, which fails the log permanently.
@@ -121,8 +127,9 @@ impl Log {
             state.recycled_files.taken = None;
             Arc::clone(state.last())
         };
-        // Cut the old data off the reused file, and sync the new length now. A later roll of this
-        // segment will find nothing to cut off, and will assume that the length is already durable.
+        // The active segment reuses a file. Cut off the deleted segment's data that follows its
+        // entries, and sync the new length right away. Rolling the segment would not sync the
+        // length, because a roll does that only if it shortens the file itself.
         if last.holds_leftovers() && last.release_preallocated()? {
             self.sync_segment(&last)?;
         }
@@ -146,7 +153,8 @@ impl Log {
         if !is_kept {
             disk.remove_file(&segment.path)?;
         }
-        // Sync before the file is overwritten, so that a crash cannot bring back its old name.
+        // Make the rename or removal durable before the file is reused. Otherwise a crash could
+        // bring back the deleted segment's name on a file with another segment's data.
         disk.sync_dir(&self.dir)?;
         if is_kept {
             let files = &mut self.state().recycled_files;

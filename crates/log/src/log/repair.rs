@@ -1,14 +1,15 @@
 //! Repairs a corrupt closed segment while its Raft group keeps running.
 //!
-//! Intact entries are copied, and corrupt ones are fetched from another replica. The next segment's
-//! header stores the chain checksum that this segment must end with. So whichever replica sends the
-//! entries, the repaired segment provably holds the same ones as before, and Raft sees no change.
+//! The repair copies the intact entries to a new file, and fetches the corrupt ones from another
+//! replica. The next segment's header stores the checksum of the whole log up to the end of this
+//! segment, and the new file must match it. So whichever replica sends the entries, the repaired
+//! segment holds the same ones as before, and Raft sees no change.
 //!
-//! A repair must not require the other replica to be up to date, or anything else beyond having the
-//! entries. If this replica is the leader, its followers may be unable to catch up until the repair
-//! has finished.
+//! Any replica that has the entries must be able to supply them, even one that lags. A repair that
+//! waited for an up-to-date replica might never finish: if this replica is the leader, its
+//! followers may be unable to catch up until the segment is repaired.
 //!
-//! The other replica may have compacted the entries more or less than this one. The segment is
+//! The other replica may have compacted more or fewer records than this replica has. The segment is
 //! therefore marked as uncompacted, and the next compaction processes it again.
 
 use std::io::{self, IoSlice};
@@ -136,8 +137,8 @@ impl SegmentRepair {
         // bad sectors can make copying very slow.
         let kept = save_copy(disk, &segment.path, &aside);
         let finished = kept.map_err(Error::io("save a copy of", &segment.path)).and_then(|()| {
-            // Mark the segment as not compacted once more: a compaction may have started since the
-            // repair began.
+            // The segment was marked as not compacted when the repair began. Mark it again, because
+            // a compaction may have started since then.
             rewrite.finish(|| log.uncompact_within(segment.base_offset()))
         });
         if finished.is_err() && !log.contains_segment(&segment) {
@@ -156,8 +157,8 @@ impl SegmentRepair {
             match self.rewrite.push(vec![entry]) {
                 Ok(()) => self.intact = self.scanner.next_intact().map(as_new),
                 Err(err @ Error::Io { .. }) => return Err(err),
-                // The entry's CRC is valid, but it does not continue the log at this point. That
-                // can happen if the disk wrote it to the wrong place.
+                // The entry's CRC is valid, but the entry does not follow the previous one. That
+                // can happen if the disk wrote it to the wrong place. Treat it as corrupt.
                 Err(_) => break,
             }
         }

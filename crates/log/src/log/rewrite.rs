@@ -1,8 +1,9 @@
 //! Rewrites a closed segment into a new file that then replaces it. Compaction and repair use this.
 //!
-//! The new file has a new generation (the random number that seeds its CRCs), so the old file's
-//! index cannot be mistaken for its own. It must hold the same entries: the running checksum over
-//! the log at its end has to match the one in the next segment's header.
+//! The new file must hold the same entries as the old one. To verify that, the running checksum at
+//! the end of the new file is compared with the one in the next segment's header. The new file gets
+//! a new random id (its generation), so the old index file cannot be mistaken for an index of the
+//! new file.
 
 use std::io;
 use std::ops::Range;
@@ -20,9 +21,9 @@ use crate::error::Error;
 use crate::log_tail::{Inspected, LogTail, Placed};
 use crate::segment::{Head, Index, Segment};
 
-/// The file name extension of the temporary file, `<first index>.<generation>.rewritten`. The
-/// generation is a random number, so concurrent rewrites of one segment use different files. Only
-/// one of them can finish.
+/// The extension of the temporary file into which a segment is rewritten. The full name is `<first
+/// index>.<generation>.rewritten`, where the generation is a random number. Concurrent rewrites of
+/// one segment therefore use different files, but only one of them can finish.
 pub(super) const REWRITTEN: &str = "rewritten";
 
 /// The rewrite of one closed segment, in progress.
@@ -62,8 +63,8 @@ impl Log {
     }
 }
 
-/// A segment that was closed when it was looked up. A truncation may have made it active again
-/// since.
+/// A closed segment, as it was when it was looked up. Truncating the log may since have made it the
+/// active segment again.
 #[derive(Clone, Debug)]
 pub(super) struct Closed {
     pub(super) segment: Arc<Segment>,
@@ -128,8 +129,9 @@ impl Rewrite {
             position += bytes;
             run.push(cached);
         }
-        // Each entry's header says how far the log was synced when it was written. We can claim
-        // that all earlier entries were, because the whole file is synced before it is used.
+        // Each entry's on-disk header records how far the log was synced when the entry was
+        // written. Record everything before this group of entries as synced. That will be true by
+        // the time it matters, because the new file is synced before it replaces the old one.
         let Some(first) = run.first() else { return Ok(()) };
         let synced_end = first.header.position.index;
         let encoded = Encoded::of(&run, start, self.head.generation, synced_end);
@@ -184,9 +186,9 @@ impl Rewrite {
         self.switch().map_err(|err| log.poisoned_by(err))
     }
 
-    /// Replaces the old segment with the new one: first in memory, where readers use the new file's
-    /// open handle, and then on disk, by renaming the new file over the old one. The path always
-    /// names a complete segment, and a crash before the rename leaves the old one.
+    /// Replaces the old segment with the new one, first in memory and then on disk. Readers can use
+    /// the new file at once, because it is already open. On disk, the new file is renamed over the
+    /// old one, so a crash leaves either the complete old segment or the complete new one.
     fn switch(&mut self) -> io::Result<()> {
         let (log, old) = (&self.log, &self.old.segment);
         let disk = &log.env.disk;
@@ -201,11 +203,11 @@ impl Rewrite {
             }
             let at = state.segment_of(old.first_index()).expect("the log holds the segment");
             state.segments[at] = Arc::clone(&new);
-            // Mark the old segment as deleted under the lock. A reader that no longer finds it in
-            // the log then gets `Error::Gone` and retries.
+            // Mark the old segment as deleted before unlocking the log's state. A reader that is
+            // still using that segment then gets `Error::Gone`, and retries with the new one.
             old.kill();
-            // Evict the segment's entries from the cache, where they may still have records that
-            // compaction removed from the new file.
+            // Evict the segment's entries from the cache. The cached copies may still hold records
+            // that compaction has removed from the new file.
             state.evict(self.old.end.next_index())
         };
         log.config.cache.give_back(freed);

@@ -18,8 +18,9 @@ impl Log {
         self.segment_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Requests a roll if the read error `met` shows that the active segment is unreadable. Only
-    /// closed segments can be repaired, so the segment has to be rolled first.
+    /// Requests a roll of the active segment if `met`, the error from a read, shows that the
+    /// segment is unreadable. The roll closes the segment, and only closed segments can be
+    /// repaired.
     pub fn close_unreadable(&self, met: &Error) {
         let Error::Io { path, source, .. } = met else { return };
         let is_last = *path == self.state().last().path;
@@ -34,9 +35,9 @@ impl Log {
         state.rolls |= state.may_roll();
     }
 
-    /// Whether the active segment may be older than `age`, so that [`Log::roll_after`] is worth
-    /// calling. To avoid I/O, this uses the time in the segment's header, which is never later than
-    /// the append time of its first entry.
+    /// Checks without I/O whether the active segment might be older than `age`. If it returns
+    /// `false`, there is no need to call [`Log::roll_after`]. The check uses the time in the
+    /// segment's header, which can overstate the segment's age but never understates it.
     #[must_use]
     pub fn may_roll_after(&self, age: Duration, now: Timestamp) -> bool {
         let state = self.state();
@@ -68,9 +69,9 @@ impl Log {
     /// Requests a roll if the active segment has records and all of them are older than `age` at
     /// `now`. Does no I/O.
     ///
-    /// Returns whether an earlier call had already requested the roll. By then the other replicas
-    /// have had time to request it too, so the leader can append the entry that makes all of them
-    /// roll.
+    /// Returns `true` if the segment has expired and its roll had already been requested. A roll
+    /// happens only at the next append, so the leader should then append an entry. Waiting for a
+    /// second call gives the other replicas time to request the same roll.
     pub fn roll_expired(&self, age: Duration, now: Timestamp) -> bool {
         let mut state = self.state();
         let holds_records = state.last().base_offset() < state.written.next_offset;

@@ -1,5 +1,5 @@
-//! Salvages the intact prefix of a log that recovery rejected, so the rest can be fetched from the
-//! leader.
+//! Salvaging a log that is too corrupt to open: keeps the entries before the corruption, so that
+//! only the rest must be fetched from the leader.
 //!
 //! Unlike a segment repair ([`Log::repair_segment`]), this happens while the replica is
 //! quarantined. The entries before the corruption are kept, the remaining files are set aside, and
@@ -29,12 +29,12 @@ use crate::full_disk::Failure;
 use crate::log_tail::LogTail;
 use crate::segment::{Head, Segment};
 
-/// The name of the marker file that says that a log may have lost entries, and must catch up before
-/// it is opened.
+/// The name of a marker file in the log's directory. While the file exists, the log cannot be
+/// opened: it may have lost entries, and must first catch up with the leader.
 pub(super) const UNFINISHED: &str = "unfinished";
 
-/// The contents of the `unfinished` marker file if the log is not corrupt, and may only have lost
-/// its last, unsynced entries.
+/// The text in the `unfinished` marker file of a log that may have lost its last, unsynced entries
+/// but is not corrupt. For a corrupt log, the file is empty.
 const BEHIND: &[u8] = b"behind";
 
 /// The file name extension given to the intact segments that follow a corrupt one. They are kept
@@ -51,8 +51,8 @@ pub enum Salvaged {
 }
 
 impl Log {
-    /// Marks a log as corrupt, so that it cannot be opened until [`Log::salvage`] has cut it back
-    /// to its intact entries and it has caught up with the leader. Blocks.
+    /// Marks a log as corrupt, so that it cannot be opened. The mark stays until [`Log::salvage`]
+    /// has removed the corrupt entries and the log has caught up with the leader. Blocks.
     ///
     /// # Errors
     /// The marker cannot be written.
@@ -119,8 +119,9 @@ impl Log {
             mark_damaged()?;
             let truncated = truncate_at(env, &dir, &path, position);
             if !truncated.map_err(OpenError::io("set aside", path))? {
-                // The remaining entries are intact, but the log ends before the index that was
-                // recorded as synced. Ignore that index: the leader supplies the rest.
+                // Nothing was left to truncate: the remaining entries are intact. Recovery failed
+                // only because `votes.log` records more entries as synced than the log has now.
+                // Retry without that check, because the leader will supply the missing entries.
                 mark = LogIndex::ZERO;
             }
         }
@@ -138,8 +139,8 @@ impl Log {
         move_aside(env, &dir, LogIndex::ZERO, None).map(drop).map_err(io)
     }
 
-    /// Discards the entries of a log that is being repaired and restarts it empty, at `checkpoint`
-    /// or else at index 0. Blocks.
+    /// Discards all entries of a log that is being repaired, and returns an empty log. The new log
+    /// starts at `checkpoint`, or at index 0 if there is none. Blocks.
     ///
     /// # Errors
     /// The disk is full or has failed.
@@ -252,9 +253,9 @@ fn truncate_at(env: &Env, dir: &Path, path: &Path, position: u64) -> io::Result<
     Ok(truncated)
 }
 
-/// Takes the segments that start at or after `from` out of the log by renaming their files, and
-/// returns whether there were any. The file of the `corrupt` segment is kept for diagnosis, and the
-/// others only until the repair finishes.
+/// Removes the segments that start at or after `from` from the log, by renaming their files.
+/// Returns whether there were any. `corrupt` is the first index of the corrupt segment, whose file
+/// is kept for diagnosis. The other files are deleted when the repair finishes.
 fn move_aside(
     env: &Env,
     dir: &Path,

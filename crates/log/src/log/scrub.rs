@@ -65,8 +65,8 @@ struct Scan {
     segment: Arc<Segment>,
     scanner: Scanner,
     log_tail: LogTail,
-    /// For a closed segment, the state that the log must have after its last entry, according to
-    /// the next segment's header.
+    /// The state that the log must be in after this segment's last entry, as recorded in the next
+    /// segment's header. `None` for the active segment.
     end: Option<LogTail>,
     /// The byte ranges of padding between entries that should be all zeros but are not.
     bad_padding: Vec<Range<u64>>,
@@ -90,12 +90,12 @@ impl Scrub {
     /// # Errors
     /// An I/O error that is not corruption, or the log is closed.
     pub fn step(&mut self, bytes: usize) -> Result<Scrubbed, Error> {
-        // A closed log's files may belong to a new `Log` by now, so don't report on them.
+        // Stop if the log was closed. Another `Log` may have reopened and changed its files.
         self.log.alive()?;
         let Some(mut scan) = self.scan.take() else { return self.begin(bytes) };
         let found = scan.read(bytes as u64);
-        // If the segment was truncated or deleted during the read, the result means nothing. Start
-        // again at this segment, or at the next one if it is gone.
+        // Discard the result if the segment was truncated or deleted during the read. The next step
+        // scrubs this segment again from its start, or moves on if it was deleted.
         if scan.segment.check_unchanged(&scan.scanner).is_err() {
             self.from = scan.segment.first_index();
             return Ok(Scrubbed::Clean(0));
@@ -136,8 +136,8 @@ impl Scrub {
             },
         };
         let head_is_valid = match segment.head_is_valid() {
-            // The segment was purged, truncated or rewritten concurrently, so this is not
-            // corruption. The check below skips the segment.
+            // The read failed because the segment was deleted or replaced meanwhile, which is not
+            // corruption. The `contains_segment` check below skips this segment.
             Err(_) if !self.log.contains_segment(&segment) => false,
             Err(err) if err.is_damage() => false,
             held => held?,
@@ -221,8 +221,8 @@ impl Log {
         Some((Arc::clone(segment), end))
     }
 
-    /// Zeroes the corrupt padding that a scan found. Returns a one-line description, if there was
-    /// any.
+    /// Overwrites the corrupt padding that a scan found between entries with zeros. Returns a
+    /// one-line description of the corruption, or `None` if nothing was overwritten.
     fn zero_padding(
         &self,
         scan: &Scan,

@@ -65,7 +65,8 @@ impl CachedEntry {
 /// Invariants:
 /// - `cached` holds consecutive entries up to `log_tail`, including all entries after `written`.
 /// - `synced_end <= written <= log_tail`, and the first two are both within the active segment.
-/// - `planned` lists the segments that pending entries start and that have no file yet.
+/// - `planned` has one item for each new segment whose first entry is appended but whose file does
+///   not exist yet.
 #[derive(Default)]
 pub(super) struct State {
     /// The end of the whole log, including unwritten entries.
@@ -78,11 +79,11 @@ pub(super) struct State {
     pub(super) syncs: bool,
     /// The segments, oldest first. There is always at least one.
     pub(super) segments: VecDeque<Arc<Segment>>,
-    /// The state of the log just before each planned segment. A segment is planned when its first
-    /// entry has been appended but its file does not exist yet.
+    /// The segments that the next flush must create, because their first entries have been
+    /// appended. Each item is the state of the log just before that segment.
     pub(super) planned: VecDeque<LogTail>,
-    /// The size that the newest segment will have once all entries are written. Its file may not
-    /// exist yet.
+    /// The size in bytes that the newest segment will have once all appended entries are written.
+    /// That segment's file may not exist yet.
     pub(super) fill: u64,
     pub(super) cached: VecDeque<CachedEntry>,
     pub(super) done: Vec<Done>,
@@ -98,8 +99,9 @@ pub(super) struct State {
     pub(super) listeners: Vec<Listener>,
     /// How far the closed segments are compacted.
     pub(super) compacted: Compacted,
-    /// How many times a repair, truncation or reset has invalidated `compacted`. A compaction pass
-    /// saves its progress only if this count did not change while it ran.
+    /// How many times `compacted` was invalidated because the log was repaired, truncated or
+    /// replaced with a snapshot. A compaction pass saves its progress only if this count did not
+    /// change while the pass ran.
     pub(super) uncompactions: u64,
     /// Whether the next entry starts a new segment, even if the active one is not full.
     pub(super) rolls: bool,
@@ -154,7 +156,8 @@ impl State {
         if self.poison.is_some() { None } else { self.unindexed.pop_front() }
     }
 
-    /// Whether the segment's index file has yet to be written, so that its absence is not a fault.
+    /// Whether the segment's index file is still waiting to be written. If so, a missing index file
+    /// is not an error.
     pub(super) fn awaits_index(&self, segment: &Arc<Segment>) -> bool {
         self.is_last(segment) || self.unindexed.iter().any(|one| Arc::ptr_eq(one, segment))
     }

@@ -1,11 +1,11 @@
-//! The marker file that records that recovery discarded an incomplete write (a torn tail) from the
+//! A marker file that recovery creates when it discards an incomplete write (a torn tail) from the
 //! end of a log.
 //!
-//! Recovery cannot tell a write that a crash interrupted from an acked write that was corrupted
-//! afterwards, so the replica may have discarded entries that it acked. Its voting is therefore
-//! restricted until it has compared its log with the other replicas. An empty file in the log's
-//! directory preserves that restriction across restarts. Versions that don't know the file ignore
-//! it.
+//! An acknowledged write that was corrupted later can look just like a write that a crash
+//! interrupted. So the replica may have discarded entries that it had acknowledged. Its voting is
+//! therefore restricted until it has compared its log with the other replicas. The marker, an empty
+//! file in the log's directory, preserves that restriction across restarts. Older versions of
+//! Tidelog ignore the file.
 
 use std::io;
 use std::path::Path;
@@ -21,8 +21,9 @@ use crate::full_disk::Failure;
 const TORN: &str = "torn";
 
 impl Log {
-    /// Whether [`Log::open`] has discarded a torn tail, in this process or an earlier one, since
-    /// the last call of [`Log::clear_torn_marker`]. Blocks.
+    /// Whether the log has the marker file that [`Log::open`] creates when it discards an
+    /// incomplete last write (a torn tail). The marker survives restarts, until
+    /// [`Log::clear_torn_marker`] removes it. Blocks.
     ///
     /// # Errors
     /// The disk failed.
@@ -30,9 +31,10 @@ impl Log {
         env.disk.exists(&directory(&env.data, group).join(TORN))
     }
 
-    /// Removes the marker file that records a discarded torn tail. Blocks. The removal is not
-    /// synced: a marker that returns after a power loss only makes the replica compare its log once
-    /// more.
+    /// Removes the marker file that says that recovery discarded an incomplete last write. Blocks.
+    ///
+    /// The removal is not synced, so a power loss can bring the marker back. That is harmless: the
+    /// replica only compares its log with the other replicas again.
     ///
     /// # Errors
     /// The disk failed.
@@ -54,8 +56,9 @@ pub(super) fn write_marker(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     if !disk.exists(&path)? {
         match disk.open(&path, Open::Create).map_err(Failure::of_write) {
             Ok(file) => file.sync_all()?,
-            // A full disk must not stop recovery. Until the process exits, the caller still knows
-            // of the torn tail from `Opened::torn_bytes`.
+            // A full disk must not stop recovery, so continue without the marker file. The caller
+            // still learns of the discarded write from `Opened::torn_bytes`, but a restart loses
+            // that information.
             Err(Failure::Full(_)) => return Ok(()),
             Err(Failure::Final(err)) => return Err(err),
         }

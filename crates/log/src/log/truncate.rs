@@ -29,9 +29,10 @@ struct Truncation {
 impl Log {
     /// Durably removes all entries after `last`, or all entries if it is `None`. Blocks.
     ///
-    /// Pending entries are flushed first, so that their callbacks are called. The index that
-    /// `votes.log` records as synced is lowered before the files are truncated, so that a crash in
-    /// between cannot make the log look corrupt.
+    /// Pending entries are flushed first, so that their callbacks are called. Next, `votes.log` is
+    /// updated so that it no longer records the removed entries as synced. Only then are the files
+    /// truncated. In the opposite order, a crash could make recovery report synced entries as
+    /// missing.
     ///
     /// # Errors
     /// [`Error::Full`] if pending entries cannot be written, [`Error::Refused`] if `last` was
@@ -118,8 +119,9 @@ impl Log {
             state.written = truncation.log_tail;
             state.synced_end = state.synced_end.min(truncation.end);
             state.fill = truncation.position;
-            // The truncation may have made a closed segment active again. A running compaction pass
-            // would skip that segment, so keep the pass from recording it as compacted.
+            // Keep any running compaction pass from saving its progress. The truncation may have
+            // made a closed segment active again. The pass would skip that segment, but still
+            // record it as compacted.
             state.uncompactions += 1;
             (state.truncate_cache(truncation.end), dropped)
         };
@@ -161,8 +163,8 @@ impl Log {
             let one_more =
                 usize::from(canary!(PurgePassesStart) && first + 1 < state.segments.len());
             let purged: Vec<_> = state.segments.drain(..first + one_more).collect();
-            // Mark the segments as deleted under the lock. A reader that no longer finds one in the
-            // log then gets `Error::Gone` and retries.
+            // Mark the segments as deleted before unlocking the log's state. A reader that is still
+            // using one of them then gets `Error::Gone` and retries.
             purged.iter().for_each(|segment| segment.kill());
             let end = state.first_index();
             (state.evict(end), purged)
@@ -171,8 +173,9 @@ impl Log {
         self.remove_oldest(&purged).map_err(|err| self.poisoned_by(err))
     }
 
-    /// Deletes segments oldest first, so that a crash cannot leave a gap. Each is deleted before
-    /// its checkpoint, because recovery treats a first segment without a checkpoint as corruption.
+    /// Deletes the files of the `purged` segments, oldest first, so that a crash cannot leave a
+    /// gap. Each segment's checkpoint is deleted after the segment. Otherwise a crash could leave a
+    /// first segment without a checkpoint, which recovery treats as corruption.
     fn remove_oldest(&self, purged: &[Arc<Segment>]) -> io::Result<()> {
         let disk = &*self.env.disk;
         for segment in purged {
@@ -184,8 +187,7 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces the log with an empty one that starts at `checkpoint`, to install a
-    /// snapshot. Blocks.
+    /// Installs a snapshot: replaces the log with an empty one that starts at `checkpoint`. Blocks.
     ///
     /// The new log is built in another directory and renamed into place, so a crash leaves either
     /// the old log or the new one.
@@ -233,8 +235,8 @@ impl Log {
     }
 
     fn reset_disk(&self, checkpoint: &Checkpoint) -> Result<Segment, Failure> {
-        // The new log is empty. If `votes.log` recorded entries beyond its end as synced, recovery
-        // would report corruption.
+        // First make sure that `votes.log` records no entries from the checkpoint on as synced. The
+        // new log is empty, so recovery would report such entries as lost.
         self.env.votes.try_lower_mark(self.group, checkpoint.index)?;
         let generation = (self.env.generations)();
         let head = Head { group: self.group, generation, log_tail: checkpoint.frontier };

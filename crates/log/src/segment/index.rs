@@ -74,23 +74,23 @@ impl Index {
         self.newest
     }
 
-    /// The indexed entry from which to scan forward to find the entry with this Raft index.
+    /// Returns the location from which to scan the segment for the entry with this Raft index.
     pub(crate) fn by_index(&self, index: LogIndex) -> Option<Point> {
         self.last_where(|point| point.index <= index)
     }
 
-    /// The indexed entry from which to scan forward to find the record with this offset. Several
-    /// entries can share a base offset, because entries without records take no offsets, so this
-    /// picks the last one at or below the offset.
+    /// Returns the location from which to scan the segment for the record at `offset`. This is the
+    /// last indexed entry whose base offset is at most `offset`. Earlier entries may have the same
+    /// base offset, but then they hold no records.
     pub(crate) fn by_offset(&self, offset: Offset) -> Option<Point> {
         self.last_where(|point| point.offset <= offset)
     }
 
-    /// The indexed entry from which to scan forward to find the first batch that has a record at or
-    /// after `timestamp`.
+    /// Returns the location from which to scan the segment for the first record whose timestamp is
+    /// at least `timestamp`.
     pub(crate) fn by_timestamp(&self, timestamp: Timestamp) -> Option<Point> {
-        // If the newest timestamp is -1, the index was built from batch headers whose max timestamp
-        // was not set. It says nothing about the records, so search from the start.
+        // A newest timestamp of -1 means that the producers did not set the max timestamp in their
+        // batch headers. The index's timestamps are then useless, so scan the whole segment.
         if self.newest == Some(super::timestamps::UNSET) {
             return None;
         }
@@ -135,8 +135,8 @@ impl Index {
         out
     }
 
-    /// Decodes an index file. Returns `None` if it is corrupt, or if it describes another version
-    /// of the segment file, with a different length or random id (`generation`).
+    /// Decodes an index file. Returns `None` if it is corrupt or stale. It is stale unless it was
+    /// built for a segment file with this random id (`generation`) and this length (`end`).
     pub(crate) fn decode(bytes: &[u8], generation: u64, end: u64) -> Option<Self> {
         let newest = Self::decode_newest(bytes, generation, end)?;
         let mut reader = Reader::new(&bytes[40..]);

@@ -35,8 +35,8 @@ pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 /// A segment file with a valid header. The header is durable, except in a new log that has not been
 /// renamed into place yet.
 ///
-/// A closed segment's file and index are loaded on demand and released again, so that a long log
-/// does not use more file descriptors or memory.
+/// A closed segment's file is opened, and its index loaded, only while they are needed. So a log's
+/// file descriptors and memory do not grow with its length.
 #[derive(Debug)]
 pub(crate) struct Segment {
     disk: Arc<dyn Disk>,
@@ -101,8 +101,9 @@ impl Segment {
         }
     }
 
-    /// Creates a segment file. The header and the directory entry are synced before any entry is
-    /// written, so a file with entries and an invalid header is corrupt, never torn.
+    /// Creates a segment file, and syncs its header and its directory before any entry is written.
+    /// So if recovery finds a file with entries but an invalid header, the cause must be corruption
+    /// and not a crash.
     pub(crate) fn create(disk: &Arc<dyn Disk>, path: PathBuf, head: Head) -> Result<Self, Failure> {
         let dir = path
             .parent()
@@ -298,8 +299,8 @@ impl Segment {
         Ok(Scanner::new(self.file()?, self.head.generation, position, self.end(), chunk))
     }
 
-    /// Starts a scan at the first entry with a separate file handle, which leaves the readers'
-    /// cached handle and index untouched. May block.
+    /// Starts a scan at the first entry. The scan opens the file separately, so it does not affect
+    /// the file handle and index that are cached for other readers. May block.
     pub(crate) fn scan_separately(&self, chunk: usize) -> Result<Scanner, Error> {
         let truncations = self.truncations();
         let file = disk::open_to_read(&*self.disk, &self.path);
@@ -345,8 +346,9 @@ impl Segment {
         }
     }
 
-    /// Converts a read error. In a closed segment, EIO counts as corruption, which another replica
-    /// can repair. The active segment must be rolled first: see [`Log::close_unreadable`].
+    /// Converts a read error. EIO in a closed segment is reported as corruption, so that the
+    /// segment is repaired from another replica. The active segment cannot be repaired, so there
+    /// EIO stays an I/O error: see [`Log::close_unreadable`].
     ///
     /// [`Log::close_unreadable`]: crate::Log::close_unreadable
     pub(crate) fn read_error(&self, position: u64, err: io::Error) -> Error {
@@ -425,8 +427,8 @@ impl Segment {
         lock(&self.truncations).len()
     }
 
-    /// Whether the bytes below `end` are unchanged since a reader saw the segment. `truncations` is
-    /// the number of times that the segment had been truncated by then.
+    /// Whether the file's bytes below `end` are unchanged since a reader started using them.
+    /// `truncations` is the segment's truncation count from when the reader started.
     fn intact(&self, truncations: usize, end: u64) -> bool {
         !self.dead.load(Ordering::Acquire)
             && lock(&self.truncations)[truncations..].iter().all(|cut| *cut >= end)

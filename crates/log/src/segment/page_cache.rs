@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 
 use super::{Segment, lock};
 
-/// Pages are dropped from the page cache in aligned chunks of this size. Linux caches files in
-/// units (folios) of up to this size, and drops only those that lie entirely inside the range. The
-/// alignment also keeps the partly written last block cached for the next write.
+/// Pages are dropped from the page cache in aligned chunks of this size. Linux caches a file in
+/// units (folios) of up to this size, and drops a unit only if the request covers all of it.
+/// Dropping only whole chunks also leaves the end of the file cached for the next write.
 const STEP_BYTES: u64 = 2 * 1024 * 1024;
 
 impl Segment {

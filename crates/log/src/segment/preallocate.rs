@@ -90,9 +90,11 @@ impl Segment {
     }
 }
 
-/// Counts the bytes that an incomplete write left between the last valid entry, which ends at
-/// `position`, and the file's `end`. Trailing zeros don't count. In a reused file, such bytes look
-/// like the old contents, so the result is either 0 or everything up to `end`.
+/// Counts the bytes that an interrupted write left after the last valid entry. That entry ends at
+/// `position`, and the file ends at `end`. Trailing zeros don't count.
+///
+/// In a reused file, the interrupted write cannot be told from the old data after it, so both are
+/// counted. The result is 0 if the marker that ends a complete write is at `position`.
 pub(crate) fn torn_bytes(
     file: &dyn File,
     generation: u64,
@@ -106,7 +108,8 @@ pub(crate) fn torn_bytes(
 }
 
 /// Finds where the trailing zeros start between `position` and the file's `end`. The result is
-/// rounded up to the entry alignment, because an entry can itself end with zeros.
+/// rounded up to the next position at which an entry could start, because an entry can itself end
+/// with zeros.
 fn zeros_from(file: &dyn File, mut position: u64, end: u64) -> io::Result<u64> {
     let mut zeros_from = position;
     let mut chunk = vec![0; end.saturating_sub(position).min(CHUNK_BYTES) as usize];

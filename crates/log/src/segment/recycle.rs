@@ -1,10 +1,11 @@
 //! Reusing a deleted segment's file for a new segment.
 //!
 //! Overwriting a file is cheaper than growing one: no blocks are allocated, and fdatasync writes no
-//! metadata. The old contents are not erased first, which would double the I/O. They cannot be
-//! mistaken for entries, because their checksums were seeded with the old segment's random number
-//! (its generation). To keep them from looking like corruption, every write ends with a marker that
-//! the next write overwrites:
+//! metadata. The deleted segment's data is not erased first, because that would double the I/O.
+//!
+//! Each segment seeds its checksums with its own random number (its generation), so the old data
+//! cannot pass for valid entries. It could still look like corruption. To prevent that, every write
+//! ends with a marker that shows where the entries end. The next write overwrites the marker:
 //!
 //! ```text
 //! | header | entries | end marker: inverted generation, 8 bytes | zeros to block end | old data |
@@ -61,10 +62,12 @@ impl Segment {
         Ok(Some(segment))
     }
 
-    /// The marker to write after the entries, which end at byte `end`, to separate them from the
-    /// old data in a reused file. It is empty if no old data follows. The marker is padded to a
-    /// block boundary, so that the kernel need not read the rest of the block from disk. The caller
-    /// holds the flush lock.
+    /// Returns the marker that separates the entries of a reused file from the old data after them.
+    /// `end` is the byte position at which the entries end. The result is empty if no old data
+    /// follows. The caller holds the flush lock.
+    ///
+    /// The marker is padded with zeros to the end of its disk block. Otherwise the kernel would
+    /// have to read the rest of that block from disk in order to write it.
     pub(crate) fn end_mark(&self, end: u64) -> Vec<u8> {
         let Some(file_end) = self.leftovers_behind(end) else { return Vec::new() };
         let mut mark = end_mark(self.head.generation).to_vec();

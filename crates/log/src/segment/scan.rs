@@ -241,9 +241,12 @@ fn read(file: &dyn File, position: u64, bytes: usize) -> io::Result<Bytes> {
 /// The read size when searching for a valid entry after corruption.
 const SEARCH_BYTES: usize = 1024 * 1024;
 
-/// Searches after an invalid entry for proof that `index` was synced: a later entry whose
-/// `synced_end` is above `index`. Returns that entry's index. Old data in a reused file cannot
-/// match, because its CRCs were seeded with a different random number (`generation`).
+/// Decides whether the invalid entry at `index` had been synced, by searching the rest of the file
+/// for proof. Each entry's header records how far the log was synced when the entry was written.
+/// Returns the index of the first later entry that records `index` as synced.
+///
+/// Old data in a reused file is never taken as proof. Its CRCs were seeded with another random
+/// number (`generation`), so they don't match.
 pub(crate) fn find_sync_proof(
     file: &dyn File,
     generation: u64,
@@ -295,8 +298,8 @@ fn envelope_at(
 ) -> io::Result<Option<Envelope>> {
     let fixed = read(file, position, ENVELOPE_BYTES_MIN)?;
     let Some(extent) = Extent::peek(&fixed, generation) else { return Ok(None) };
-    // The CRC in the entry's header also covers the start of every batch, so read the body too. The
-    // rest of the body is not verified here.
+    // Read the entry's body too, because the CRC of its header also covers the first bytes of every
+    // batch. The rest of the body is not verified here.
     let left = usize::try_from(end - position).unwrap_or(usize::MAX);
     let bytes = read(file, position, extent.bytes().min(left))?;
     Ok(Envelope::decode(&bytes, generation).ok())

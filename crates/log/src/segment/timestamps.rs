@@ -1,9 +1,9 @@
 //! The newest record timestamp of batches and segments, for searches by time.
 //!
-//! Brokers correct the max timestamp of every batch that they append. Logs can still hold
-//! compressed batches from before that validation whose header says -1. Trusting it would hide
-//! their records from a search by time, and a trim by time would delete them however fresh they
-//! are.
+//! A broker corrects the max timestamp in the header of every batch that it appends. Older versions
+//! did not, so a log may still hold compressed batches whose max timestamp is -1. If we trusted
+//! that value, a search by time would miss their records, and deleting records by time would remove
+//! them however new they are.
 
 use bytes::Bytes;
 use tidelog_types::Timestamp;
@@ -18,8 +18,9 @@ pub(super) const UNSET: Timestamp = Timestamp(-1);
 /// The most bytes that a batch may decompress to when its timestamps are read.
 const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
-/// The newest record timestamp of a batch. It decompresses the batch only if the header's max
-/// timestamp is below its base timestamp, and so must be wrong.
+/// Returns the newest record timestamp of a batch, normally the max timestamp in its header. If
+/// that is below the base timestamp, it must be wrong. A compressed batch is then decompressed to
+/// find the real value.
 pub(crate) fn newest_in_batch(info: &Info, batch: &Bytes) -> Timestamp {
     if info.codec == Codec::None || info.max_timestamp >= info.base_timestamp {
         return info.max_timestamp;

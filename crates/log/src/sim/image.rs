@@ -67,8 +67,9 @@ impl Image {
         self.dirs.values().flat_map(BTreeMap::values).map(named).sum()
     }
 
-    /// Applies an operation, even if a crash lost earlier ones that it depends on. As in a real
-    /// file system, a gap in a file reads as zeros, and a renamed file gets its new name.
+    /// Applies a disk operation to these contents, even if a crash lost earlier operations that it
+    /// depends on. As in a real file system, a write past the end of a file leaves a gap of zeros.
+    /// A rename creates the new name even if the old name was lost.
     pub(super) fn apply(&mut self, op: &Op) {
         self.ensure(op);
         match op {

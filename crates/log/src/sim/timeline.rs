@@ -145,8 +145,9 @@ impl Timeline {
             }
             Op::Note(_) => {}
             op => {
-                // If `op` creates a file or directory, add its inode to the durable contents now,
-                // without a name: its data can be synced before its parent directory is.
+                // A new file's data can be synced before the directory entry that names the file.
+                // So if `op` creates a file or directory, add it to the durable contents now, but
+                // without a name.
                 self.durable.ensure(op);
                 self.unsynced.push(op.clone());
             }

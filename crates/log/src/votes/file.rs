@@ -95,11 +95,12 @@ pub(super) struct VotesFile {
     file: Arc<dyn File>,
     node: NodeId,
     generation: u64,
-    /// The sequence number of the next record. All earlier records are synced.
+    /// The number of records in the file, which is also the sequence number of the next one. All of
+    /// them are synced.
     next: u64,
-    /// Whether the newest votes still need a record after them. Recovery takes such a record as
-    /// proof that the votes were synced. Without it, recovery would mistake corruption of those
-    /// votes for an interrupted write.
+    /// Whether another record must still be written after the newest votes. A later record proves
+    /// to recovery that those votes were synced. Without that proof, recovery would mistake a
+    /// corrupt vote for an interrupted write.
     unsealed: bool,
 }
 
@@ -125,11 +126,12 @@ impl VotesFile {
 
         let (groups, next) = replay(&bytes, &head, &path)?;
         let end = position(next);
-        // Truncate even if the length looks right: an earlier truncation may not be durable.
+        // Truncate even if the file already has the right length. The previous process may have
+        // truncated it without syncing.
         file.set_len(end).map_err(io("truncate"))?;
-        // The previous process's last writes or rename may be only in the page cache. After a
-        // failed fsync the kernel marks those pages clean, so rewrite them to make our fsync cover
-        // them.
+        // The previous process's last writes or rename may exist only in the page cache. If that
+        // process's fsync failed, the kernel treats the pages as clean, and our fsync would skip
+        // them. Write them again so that it doesn't.
         disk::rewrite(&*file, 0..end).map_err(io("rewrite"))?;
         file.sync_all().map_err(io("sync"))?;
         if let Some(dir) = path.parent() {
@@ -166,8 +168,9 @@ impl VotesFile {
         })
     }
 
-    /// Whether appending `more` records would make the votes file so large, for its number of Raft
-    /// groups, that it should be rewritten with only the newest record of each.
+    /// Whether the votes file should be compacted instead of having `more` records appended to it.
+    /// That is the case once the file is large and most of its records are outdated. Compaction
+    /// keeps only the newest record of each Raft group.
     pub(super) fn wants_compaction(&self, more: usize, groups: usize) -> bool {
         let records = self.next + more as u64;
         position(records) > COMPACT_BYTES_MIN && records > COMPACT_RATIO * groups as u64
@@ -175,9 +178,11 @@ impl VotesFile {
 
     /// Appends and syncs `records`, and returns the bytes written.
     ///
-    /// `urgent` means that the records hold new votes or other changes that must not be lost.
-    /// Recovery needs a later record as proof that such changes were synced. If that proof is still
-    /// missing, `seal` is set and `records` is empty, this appends an empty record.
+    /// Set `urgent` if the records hold changes that must not be lost, such as new votes. Recovery
+    /// knows that such changes were synced only if another record follows them in the file.
+    ///
+    /// Set `seal` to make sure that one does. If `records` is empty and the last urgent changes
+    /// have no record after them yet, this then appends an empty record.
     pub(super) fn append(
         &mut self,
         records: &[(RaftGroupId, VoteRecord)],
@@ -206,8 +211,9 @@ impl VotesFile {
         }
         self.file.sync_data()?;
         self.next += (bytes.len() / Record::BYTES) as u64;
-        // Only new votes and other urgent changes need a later record to show that they were
-        // synced. Other records repeat votes that are already in the file.
+        // If these records hold new votes or other changes that must not be lost, a later record
+        // must still prove to recovery that they were synced. Otherwise they need no proof, because
+        // they only repeat votes that are already in the file.
         self.unsealed = urgent;
         Ok(bytes.len() as u64)
     }
@@ -246,8 +252,9 @@ pub(crate) fn read(bytes: &[u8], path: &Path) -> Result<Vec<(RaftGroupId, VoteRe
 
 /// Replays the records. Returns each Raft group's newest record and the number of valid records.
 ///
-/// An invalid record is treated as a torn write that ends the file, unless the header or a later
-/// record proves that it was synced. In that case a vote may have been lost, which is an error.
+/// An invalid record normally means that a crash interrupted the last write, so the replay ends
+/// there. But the file's header or a later record may prove that the invalid record had been
+/// synced. A vote may then have been lost, and this returns an error.
 fn replay(bytes: &[u8], head: &Head, path: &Path) -> Result<(Groups, u64), OpenError> {
     let mut groups = Groups::new();
     let slots = bytes.get(HEAD_BYTES..).unwrap_or_default().chunks(Record::BYTES);

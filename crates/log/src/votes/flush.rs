@@ -20,17 +20,18 @@ impl VotesLog {
         }
     }
 
-    /// Flushes the votes on the caller's thread, and checks that the record of `group` was written.
-    /// Waiting for the flusher's thread pool could deadlock: its threads may be waiting for a lock
-    /// that the caller holds.
+    /// Flushes the votes file, and checks that the record of `group` was written. The flush runs on
+    /// the caller's thread. Waiting for the flusher's thread pool could deadlock, because its
+    /// threads may be waiting for a lock that the caller holds.
     pub(super) fn flush_now(&self, group: RaftGroupId) -> Result<(), Failure> {
         self.flush();
         self.check_written(group)
     }
 
     fn check_written(&self, group: RaftGroupId) -> Result<(), Failure> {
-        // Wait for any running flush. It has taken the changed records out of `dirty`, and puts
-        // them back if the disk is full.
+        // Take the file's lock, to wait for any running flush. While a flush runs, its records are
+        // missing from the set of unwritten records (`dirty`), even if it is about to fail on a
+        // full disk.
         let _written = self.file();
         let state = self.state();
         match &state.poison {
@@ -70,8 +71,9 @@ impl VotesLog {
 impl FlushJob for VotesLog {
     fn flush(&self) {
         let mut file = self.file();
-        // Mark the flush as running only after taking the file's lock. Until then no further flush
-        // is queued, so a hung file blocks at most one more flusher thread.
+        // Mark the flush as running only after taking the file's lock, because the mark allows the
+        // next flush to be queued. If the file hangs, only one more flusher thread then waits for
+        // the lock.
         let _running = self.submitted.begin(&self.in_flight);
         let mut state = self.state();
         if let Some(poison) = state.poison.clone() {

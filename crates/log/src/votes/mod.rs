@@ -1,12 +1,12 @@
-//! One file with the persistent state of all Raft groups on a broker, other than their logs: each
-//! one's vote, its last known commit position, and the index up to which its log is synced (the
-//! durable mark).
+//! The votes file, which all Raft groups on a broker share. For each Raft group it stores the vote,
+//! the last known commit position, and the index up to which the log is synced (the durable mark).
 //!
 //! Changes are made in memory, and a flush job appends the changed records with one fsync (group
-//! commit). The file is compacted when it has grown large. Each record says how many earlier
-//! records were synced when it was written, so recovery can distinguish a torn write from a lost
-//! vote. To give the last votes that proof too, [`VotesLog::tick`] *seals* the file with one more
-//! record.
+//! commit). The file is compacted when it has grown large.
+//!
+//! Recovery must tell a write that a crash interrupted from a synced vote that was corrupted later.
+//! So each record says how many earlier records were synced when it was written. The newest votes
+//! have no later record to say that, so [`VotesLog::tick`] appends an empty one, called a *seal*.
 
 mod file;
 mod flush;
@@ -38,7 +38,7 @@ use unsynced::Unsynced;
 ///
 /// Invariants:
 /// - A vote never goes backwards, in memory or across a restart.
-/// - A durable mark on disk never exceeds the synced end of its log.
+/// - The file never records a log as synced further than it really is.
 /// - A completion callback runs only after the fsync that covers its record.
 pub struct VotesLog {
     me: Weak<Self>,
@@ -135,9 +135,9 @@ impl VotesLog {
         self.change(done, |state| state.update(group, |record| record.deleted = true));
     }
 
-    /// Marks a Raft group as deleted on this node while it continues on others. If the log is
-    /// recreated here, it must catch up to the index `owed` before this node takes part in an
-    /// election.
+    /// Records that this node's replica of a Raft group was deleted, while the Raft group continues
+    /// on other nodes. `owed` is the last index that the replica held. If the replica is recreated
+    /// here, it must catch up to that index before it takes part in an election.
     pub fn give_up(&self, group: RaftGroupId, owed: LogIndex, done: Done) {
         self.change(done, |state| {
             state.update(group, |record| {
@@ -146,8 +146,9 @@ impl VotesLog {
         });
     }
 
-    /// Drops the records of deleted Raft groups for which `is_gone` says that they will never hold
-    /// an election again. They leave the file at its next compaction.
+    /// Drops the records of deleted Raft groups whose votes are no longer needed. `is_gone` must
+    /// return `true` only for a Raft group that will never hold an election again. The records stay
+    /// in the file until it is next compacted.
     pub fn forget(&self, is_gone: impl Fn(RaftGroupId) -> bool) {
         let mut state = self.state();
         let State { groups, dirty, .. } = &mut *state;
@@ -202,8 +203,8 @@ impl VotesLog {
         });
     }
 
-    /// Lowers to `mark` the index up to which a Raft group's log is recorded as synced, and syncs
-    /// that change. Blocks, flushing on the caller's thread.
+    /// Durably records that a Raft group's log is synced only up to `mark`, if a higher index is
+    /// recorded now. Blocks, flushing on the caller's thread.
     pub fn lower_mark(&self, group: RaftGroupId, mark: LogIndex) -> io::Result<()> {
         Ok(self.try_lower_mark(group, mark)?)
     }
@@ -220,24 +221,26 @@ impl VotesLog {
             state.urgent |= lowered;
             lowered
         };
-        // If the synced index in memory was already low enough, so is the one on disk, unless an
-        // earlier change is still waiting for disk space.
+        // Even if the index in memory was low enough already, the file may still have a higher one:
+        // an earlier change may be waiting for disk space. Retry that write if so.
         if lowered { self.flush_now(group) } else { self.retry_pending(group) }
     }
 
-    /// Writes the changed commit positions and synced indexes, and starts syncing the logs that ack
-    /// before fsync. It also makes sure that another record follows the newest votes, so that
-    /// recovery cannot mistake a corrupt vote for an interrupted write. Call it about once a
-    /// second, and before a planned shutdown.
+    /// Does the periodic work. Call it about once a second, and before a planned shutdown.
+    ///
+    /// - Writes each Raft group's commit position and synced index, if they have changed.
+    /// - Starts syncing the logs that acknowledge entries before they sync them.
+    /// - Makes sure that another record follows the newest votes in the file. Without one, recovery
+    ///   would mistake a corrupt vote for an interrupted write.
     pub fn tick(&self) {
         self.state().seal = true;
         self.submit();
         self.unsynced.start(&*self.flusher);
     }
 
-    /// Rereads the file, and rewrites it from memory if it is corrupt. Otherwise the next startup
-    /// would fail on a lost vote. Returns a description of the corruption. Blocks, flushing on the
-    /// caller's thread.
+    /// Checks the votes file for corruption, which would make the next startup fail. If the file is
+    /// corrupt, rewrites it from memory and returns a description of the corruption. Blocks,
+    /// flushing on the caller's thread.
     ///
     /// # Errors
     /// A read failed for a reason other than corruption, or the new file could not be written. If
@@ -292,8 +295,9 @@ impl VotesLog {
         self.state().poison.clone()
     }
 
-    /// Like [`VotesLog::create`] for several Raft groups, each with the index up to which its log
-    /// is synced, but flushes on the caller's thread.
+    /// Creates the records of several Raft groups, and flushes them on the caller's thread.
+    /// `groups` gives the index up to which each one's log is synced. See also
+    /// [`VotesLog::create`].
     pub(crate) fn create_now(&self, groups: &[(RaftGroupId, LogIndex)]) -> Result<(), Failure> {
         let mut state = self.state();
         groups.iter().for_each(|(group, mark)| state.create(*group, *mark));

@@ -16,9 +16,10 @@ pub struct Vote {
 }
 
 impl Vote {
-    /// Whether this vote may replace `old`. A later term always may. Within a term, the candidate
-    /// may only change to the leader that a quorum elected, because voting twice could elect two
-    /// leaders (Raft paper, section 5.2).
+    /// Whether this vote may replace the saved vote `old`. A vote in a later term always may.
+    /// Voting for two candidates in one term could elect two leaders (Raft paper, section 5.2). So
+    /// within a term, the vote may switch to another node only if a quorum has already elected that
+    /// node.
     #[must_use]
     pub fn may_replace(&self, old: &Self) -> bool {
         self.term > old.term
@@ -42,23 +43,23 @@ pub struct VoteRecord {
     pub mark: LogIndex,
     /// Whether the replica was deleted from this node. Its vote is kept.
     pub deleted: bool,
-    /// The last index that the replica held when it was removed from this node. If its log is
-    /// recreated, it must reach this index before the node takes part in an election. The index is
-    /// below 2^48, and 0 means none.
+    /// The index of the last entry that this node's replica held when it was removed, or 0 for
+    /// none. If the replica is recreated, it must catch up to this index before it takes part in an
+    /// election. The index must be below 2^48.
     pub owed: LogIndex,
     /// Whether the log acks entries before it syncs them, and so may lack acknowledged entries
     /// after a power loss.
     pub runs_ahead: bool,
 }
 
-/// A record in the votes file. One without a Raft group is a seal: it only proves that the earlier
-/// records were synced.
+/// A record in the votes file. It normally holds the [`VoteRecord`] of one Raft group. A record
+/// without a Raft group (a seal) only proves to recovery that the earlier records were synced.
 ///
 /// ```text
 ///  0  crc32c      4  of all that follows, seeded with the generation of the file
 ///  4  flags       2  bit 0 has vote, 1 vote has node, 2 vote committed, 3 has commit,
 ///                    4 deleted, 5 has group, 6 deferred sync
-///  6  owed high   2  the upper 16 bits of the 48
+///  6  owed high   2  the upper 16 bits of the 48-bit `VoteRecord::owed`
 ///  8  sequence    8  the record's position in the file, from 0
 /// 16  synced end  8  the first sequence that was not yet synced when this was written
 /// 24  group      20
@@ -122,8 +123,8 @@ impl Record {
         out
     }
 
-    /// Decodes a record. Returns `None` if it is corrupt, or was written before the file was last
-    /// compacted, which changes `generation`.
+    /// Decodes a record of the votes file. Returns `None` if the record is corrupt, or was written
+    /// with another `generation`. The generation changes each time the file is compacted.
     pub(crate) fn decode(bytes: &[u8], generation: u64) -> Option<Self> {
         let bytes = bytes.get(..Self::BYTES)?;
         let mut reader = Reader::new(bytes);

@@ -16,8 +16,8 @@ impl VotesLog {
     }
 
     /// Starts `job`, which syncs a Raft group's log, without waiting for the next
-    /// [`VotesLog::tick`]. If jobs from earlier calls are still running, it stays queued until the
-    /// next call.
+    /// [`VotesLog::tick`]. If jobs that this method started earlier are still running, `job` is
+    /// only queued, and a later call starts it.
     pub(crate) fn sync_soon(&self, group: RaftGroupId, job: &Arc<dyn FlushJob>) {
         self.overdue.push(group, job);
         self.overdue.start(&*self.flusher);

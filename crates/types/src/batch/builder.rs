@@ -21,9 +21,11 @@ pub struct NewRecord<'a> {
 
 /// Collects records into one batch.
 ///
-/// Invariants: `out` holds a placeholder for the batch header, followed by `count` encoded records
-/// that have `headers` headers in total. The batch always fits its length field and stays within
-/// [`RECORDS_MAX`] and [`HEADERS_MAX`].
+/// Invariants:
+/// - `out` holds a placeholder for the batch header, followed by `count` encoded records.
+/// - `headers` is the total number of record headers in those records.
+/// - The batch stays within [`RECORDS_MAX`] and [`HEADERS_MAX`], and its size fits in its length
+///   field.
 #[derive(Clone, Debug)]
 pub struct Builder {
     out: BytesMut,
@@ -81,8 +83,9 @@ impl Builder {
     /// without a timestamp delta that overflows an `i64`.
     #[must_use]
     pub fn may_hold(&self, record: &NewRecord<'_>) -> bool {
-        // Check the distance between the oldest and the newest timestamp, not the distance to the
-        // base timestamp: if the batch is split later, any record can become the base.
+        // Timestamps are stored as differences from the first record's. If the batch is split
+        // later, any record can become the first. So check that even the difference between the
+        // oldest and the newest timestamp fits.
         let min = self.min_timestamp.min(record.timestamp);
         let max = self.max_timestamp.max(record.timestamp);
         self.has_capacity(record) && max.0.checked_sub(min.0).is_some()

@@ -12,8 +12,9 @@ const RECORD_BYTES_MIN: u64 = 7;
 /// The largest batch that any topic can allow, in bytes.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum number of records in a batch. A record can be as small as 7 bytes, and a thousandth
-/// of that when compressed, but takes far more memory in a consumer once it is decoded.
+/// The maximum number of records in a batch. It protects the memory of consumers, which a size
+/// limit alone would not. A record can be as small as 7 bytes, and compression can shrink it a
+/// thousandfold, but a decoded record takes far more memory.
 pub const RECORDS_MAX: u32 = 1 << 20;
 
 /// The limits that a topic puts on produced batches.
@@ -116,8 +117,8 @@ fn check_attributes(batch: &BatchView<'_>) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// Requires one record per offset, and no more records than the batch's bytes can hold. Otherwise a
-/// client could exhaust the partition's offsets with empty batches.
+/// Checks that the batch has one record for each offset that it claims, and is large enough to hold
+/// that many records. Otherwise a client could use up the partition's offsets with empty batches.
 fn check_count(batch: &BatchView<'_>) -> Result<(), BatchError> {
     let count = batch.records_held();
     if count != batch.info().count {

@@ -80,7 +80,8 @@ impl Codec {
             .find(|codec| codec.name() == name)
     }
 
-    /// Whether a broker accepts batches with this codec. True for all, though gzip and snappy need
+    /// Whether a broker accepts batches with this codec. This is true for every codec. For gzip and
+    /// snappy, the cluster must also have reached the feature level
     /// [`FeatureLevel::CODECS`](crate::FeatureLevel::CODECS).
     #[must_use]
     pub const fn is_accepted(self) -> bool {
@@ -181,8 +182,9 @@ pub(super) fn decompress(
     }
 }
 
-/// Checks that LZ4 data consists of complete frames. [`decompress`] tolerates invalid framing so
-/// that batches already stored stay readable, but Kafka clients would fail on it.
+/// If `codec` is LZ4, checks that the compressed data consists of complete frames, because Kafka
+/// clients could not read it otherwise. [`decompress`] does not check this, so that batches that
+/// are already stored stay readable.
 #[cfg_attr(not(feature = "lz4"), expect(unused_variables, reason = "only LZ4 is tolerant"))]
 pub(super) fn check_framing(codec: Codec, block: &[u8]) -> Result<(), BatchError> {
     #[cfg(feature = "lz4")]

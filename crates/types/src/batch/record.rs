@@ -124,7 +124,8 @@ impl Span {
         let slice = |range: Range<usize>| block.slice(range);
         let mut cursor = Cursor { bytes: &block[..self.headers.end], at: self.headers.start };
         let mut headers = Vec::with_capacity(self.header_count);
-        // `Walk` has already parsed these headers successfully, so parsing cannot fail here.
+        // These headers were parsed once already, when the record was located in its batch, so
+        // parsing cannot fail here.
         while let (true, Ok((name, value))) = (headers.len() < self.header_count, cursor.header()) {
             let name = HeaderName::from_wire(slice(name));
             headers.push(Header { name, value: value.map(slice) });
@@ -139,12 +140,13 @@ impl Span {
     }
 }
 
-/// The maximum number of record headers in a batch, over all its records. A header can be as small
-/// as 2 bytes, and a thousandth of that when compressed, but takes 64 bytes in a consumer's memory.
+/// The maximum number of record headers in a batch, over all its records. It protects the memory of
+/// consumers. A header can be as small as 2 bytes, and compression can shrink it a thousandfold,
+/// but a decoded header takes 64 bytes.
 pub const HEADERS_MAX: usize = 1 << 20;
 
-/// Parses the records of one batch in order. It holds only its position: the caller passes the
-/// batch's uncompressed records (the block) to each step.
+/// A parser that steps through the records of one batch. It stores only its position, so the caller
+/// must pass the batch's uncompressed record bytes (`block`) to each step.
 #[derive(Clone, Debug)]
 pub(super) struct Walk {
     base_offset: Offset,
@@ -205,8 +207,8 @@ impl Walk {
         self.at
     }
 
-    /// An upper bound on how many more results parsing can yield: the remaining records, plus one
-    /// error.
+    /// The most items that this parser can still return: one for each remaining record, plus one
+    /// for a possible error.
     pub(super) fn left(&self) -> usize {
         if self.ended { 0 } else { (self.records - self.index) as usize + 1 }
     }

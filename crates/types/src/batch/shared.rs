@@ -7,9 +7,9 @@ use crate::Offset;
 
 /// A validated batch, together with the base offset and leader epoch that the log gave it.
 ///
-/// The cache holds a batch as its producer sent it, without the assigned base offset and leader
-/// epoch in its first 16 bytes. This type keeps the corrected 16 bytes separately, so that a
-/// vectored write can send the batch without copying it.
+/// The log's cache holds a batch as its producer sent it, so the batch's first 16 bytes lack the
+/// assigned base offset and leader epoch. This type holds a corrected copy of those 16 bytes. A
+/// vectored write can then send them together with the rest of the batch, which is not copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedBatch {
     stamp: [u8; STAMP_BYTES],

@@ -37,7 +37,8 @@ pub fn stamp_in_place(batch: &mut [u8], base_offset: Offset, leader_epoch: i32) 
 /// fields.
 ///
 /// # Errors
-/// `batch` is not exactly one batch, or its CRC is wrong. A new CRC would hide the corruption.
+/// Fails if `batch` is not exactly one batch, or if its CRC is wrong. Recomputing the CRC of a
+/// corrupt batch would hide the corruption.
 pub fn set_producer(
     batch: Bytes,
     producer: Option<(ProducerId, ProducerEpoch, i32)>,

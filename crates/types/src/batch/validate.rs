@@ -61,13 +61,14 @@ impl Rules {
 
 /// Validates the header and every record of a batch, and returns the batch to append.
 ///
-/// Compressed records are decompressed, which can take long: do not call this on an async worker
-/// for a compressed batch. They are never compressed again.
+/// Compressed records are decompressed for the check, which can be slow, so do not call this on an
+/// async worker for a compressed batch. The returned batch keeps its original compressed bytes.
 ///
-/// Searches by time trust the max timestamp in the header, and some clients leave it at -1. If that
-/// field is not the largest record timestamp, the returned batch has the right value and a new CRC.
-/// With [`Rules::log_append_time`], the field is set to that time, and an attribute tells consumers
-/// to use it for every record. A batch that needs no change is not copied.
+/// This also corrects the max timestamp in the header, which searches by time rely on and some
+/// clients leave at -1. The field is set to the largest record timestamp. If
+/// [`Rules::log_append_time`] is set, that time is used instead, and the batch is marked so that
+/// consumers apply it to every record. A changed batch gets a new CRC. An unchanged batch is not
+/// copied.
 ///
 /// # Errors
 /// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.
@@ -94,11 +95,11 @@ pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
     Batch::new(batch.freeze())
 }
 
-/// Returns the largest record timestamp.
+/// Validates each record of a batch, and returns the largest record timestamp.
 ///
-/// This also validates the offsets. The header check has established that the batch has one record
-/// per offset. Parsing requires exactly that many records, with ascending offset deltas up to the
-/// last one, so the deltas are 0, 1, 2 and so on.
+/// This also proves that the offset deltas are 0, 1, 2 and so on. The header check has shown that
+/// the record count equals the number of offsets. The parser requires exactly that many records,
+/// with increasing deltas that do not exceed the header's last offset delta.
 fn validate_records(
     batch: &BatchView<'_>,
     records: &[u8],

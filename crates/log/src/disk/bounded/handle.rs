@@ -12,8 +12,9 @@ use tidelog_types::sync::MutexExt;
 use super::table::{HandleId, Table};
 use crate::disk::{Disk, File, Open};
 
-/// To free a descriptor, up to this many open files are checked for one that is synced and was not
-/// used recently. If there is none, any file with no operation in progress is closed.
+/// How many open files are examined when one must be closed to free a descriptor. The search looks
+/// for a file that is synced and was not used recently. If it finds none, it closes any file that
+/// has no operation in progress.
 const SEARCH_MAX: usize = 64;
 
 /// The state that all handles of one [`BoundedDisk`](super::BoundedDisk) share.
@@ -153,7 +154,7 @@ impl Handle {
     }
 }
 
-/// Copies an error, keeping its errno: callers use it to distinguish a full disk from a failed one.
+/// Copies an error. The copy keeps the errno, which tells a full disk from a failed disk.
 fn duplicate(err: &io::Error) -> io::Error {
     match err.raw_os_error() {
         Some(errno) => io::Error::from_raw_os_error(errno),
@@ -185,8 +186,8 @@ impl BoundedFile {
     fn write(&self, write: impl FnOnce(&dyn File) -> io::Result<()>) -> io::Result<()> {
         let file = self.handle.file(&self.pool)?;
         let written = write(&*file);
-        // Count the write while we still hold `file`. Otherwise another thread could conclude that
-        // the file is synced, and close its descriptor without an fsync.
+        // Count the write before dropping `file`, which keeps the descriptor open. Otherwise
+        // another thread could see no unsynced writes, and close the descriptor without an fsync.
         self.handle.state.locked().writes += 1;
         written
     }

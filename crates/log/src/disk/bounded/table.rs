@@ -20,8 +20,12 @@ pub(super) struct Table {
     change_ended: Condvar,
 }
 
-/// Invariants: `by_path` holds exactly the handles that have a path in `paths`; `open` holds only
-/// handles that are in `paths`; no two paths in `changing` from different changes overlap.
+/// The file handles, indexed by id and by path.
+///
+/// Invariants:
+/// - `by_path` holds exactly the handles that have a path in `paths`.
+/// - Every handle in `open` is also in `paths`.
+/// - Concurrent renames and removals (`changing`) never affect the same file or directory.
 #[derive(Default)]
 struct Entries {
     /// Every live handle. The path is `None` once the file has been removed or replaced.
@@ -56,8 +60,8 @@ impl Table {
 
     pub(super) fn opened(&self, handle: &Arc<Handle>) {
         let mut entries = self.entries.locked();
-        // A rename opens the files that it affects, even if their owners drop their handles
-        // meanwhile. Don't add a dropped handle back to the table.
+        // The handle may no longer be in the table: a rename opens every file that it affects, and
+        // the file's owner can drop the handle meanwhile. Don't add such a handle back.
         if entries.paths.contains_key(&handle.id) {
             entries.open.insert(handle.id, Arc::clone(handle));
         }
@@ -81,8 +85,9 @@ impl Table {
         Some(next)
     }
 
-    /// Begins a rename, or a removal if there is no `to`, and returns the handles that it affects.
-    /// Opens and other changes of these paths wait until [`Table::end_change`].
+    /// Records that `from` is about to be renamed to `to`, or removed if `to` is `None`. Returns
+    /// the handles of the affected files. Until [`Table::end_change`], other threads that open,
+    /// rename or remove these paths must wait.
     pub(super) fn begin_change(&self, from: &Path, to: Option<&Path>) -> Vec<Arc<Handle>> {
         let paths: Vec<&Path> = std::iter::once(from).chain(to).collect();
         let mut entries = self.lock_when_settled(&paths);
@@ -91,8 +96,10 @@ impl Table {
         affected.map(|(_, handle)| Arc::clone(handle)).collect()
     }
 
-    /// Ends a rename or removal. After a successful rename, the handles under `from` get their new
-    /// paths. All other affected handles lose their path, so they can no longer be reopened.
+    /// Records that a rename or removal has ended. If a rename succeeded, the handles of the
+    /// renamed files get their new paths. The handles of removed or replaced files lose their
+    /// paths, so those files can no longer be reopened. After a failure, all affected handles lose
+    /// their paths.
     pub(super) fn end_change(&self, from: &Path, to: Option<&Path>, succeeded: bool) {
         let mut entries = self.entries.locked();
         let moved = entries.clear_paths_below(from);

@@ -39,8 +39,8 @@ pub(super) fn compress(records: &[u8]) -> io::Result<Vec<u8>> {
 
 pub(super) fn decompress(block: &[u8], output: &mut Output) -> io::Result<()> {
     let Ok(frames) = frames(block) else {
-        // The framing is invalid, but older versions stored batches without validating them. Return
-        // whatever the library's decoder can read.
+        // The data is not a sequence of complete LZ4 frames. Older versions of Tidelog stored such
+        // batches without validating them, so return whatever the LZ4 library can decode.
         return output.read_from(FrameDecoder::new(block));
     };
     for frame in frames {

@@ -1,10 +1,12 @@
-//! Snappy, as one raw block (librdkafka, Sarama) or in the framing of xerial's snappy-java.
+//! Snappy. Clients send either one raw block (librdkafka, Sarama) or the stream format of the
+//! snappy-java library, known as xerial framing.
 //!
 //! ```text
 //! xerial:  magic 8 · version i32 · compatible version i32 · (length u32 · raw block)*
 //! ```
-//! Numbers are big endian. Streams may be concatenated, so a header may follow any block. No raw
-//! block starts with the magic: its first element would copy bytes that do not exist yet.
+//! Numbers are big endian. Streams may be concatenated, so a header may follow any block. The magic
+//! tells the two formats apart. A valid raw block cannot start with those bytes, because they would
+//! tell the decoder to copy earlier output before there is any.
 
 use std::io;
 

@@ -9,10 +9,10 @@ use super::output::Output;
 /// The library's default level.
 const LEVEL: i32 = 3;
 
-/// The base-2 logarithm of the largest zstd window (history buffer) that the decoder accepts.
-/// Streaming encoders declare 2^27 bytes at level 22, however small the batch is, and standard
-/// decoders reject more. The decoder reserves the window but touches no more of it than it outputs,
-/// so the limit on the output also limits resident memory.
+/// The largest zstd window (history buffer) that the decoder accepts, as a power of two. At
+/// compression level 22, streaming encoders ask for 2^27 bytes even for a small batch. Standard
+/// decoders accept no more than that either. A large window is harmless: the decoder uses only as
+/// much of it as it outputs, and the output has a size limit.
 const WINDOW_LOG_MAX: u32 = 27;
 
 pub(super) fn compress(records: &[u8]) -> io::Result<Vec<u8>> {
