@@ -61,9 +61,9 @@ pub(crate) enum Proposal {
 pub(crate) struct Records {
     /// The leader's wall clock at the time of the proposal.
     pub(crate) append_time: Timestamp,
-    /// The sequence number that the leader gave this proposal within its term. A rejected proposal
-    /// leaves a gap in these numbers, and the log assigns no offsets to records that follow a gap.
-    /// A batch therefore cannot take effect after an earlier one was rejected.
+    /// The proposal's sequence number, which the leader counts up within its term. If a proposal is
+    /// rejected, its number is missing from the log, and the log assigns no offsets to the records
+    /// after that gap. So a later batch cannot take effect once an earlier batch has been rejected.
     pub(crate) ordinal: u64,
     /// The batch headers. Their offsets are assigned when the entry is appended to the log.
     pub(crate) batches: SmallVec<[Info; 1]>,
@@ -109,12 +109,12 @@ impl fmt::Display for Outcome {
 pub(crate) struct Entry {
     leader: LeaderId,
     index: u64,
-    /// A no-op, a membership or a proposal.
+    /// The entry's contents: a no-op, a membership change, or application data.
     pub(crate) payload: Payload,
     /// The entry's header as it is stored on disk. `None` unless the entry was read from the log.
     pub(crate) header: Option<log::Header>,
-    /// The leader's checksum over its log up to and including this entry. The follower's log must
-    /// compute the same value, or the two logs have diverged.
+    /// The running checksum of the leader's log, up to and including this entry. If the follower
+    /// computes a different checksum for its own log, the two logs have diverged.
     pub(crate) expect_chain: Option<u32>,
 }
 
@@ -220,9 +220,9 @@ pub(crate) fn raft_settings(
         election_timeout_max: millis(election.end),
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
-        // openraft must not take snapshots on its own schedule. The log writes a checkpoint
-        // whenever a segment rolls, and those serve as snapshots. We ask openraft to take one only
-        // when old segments are due for deletion.
+        // Turn off openraft's periodic snapshots. Our log already saves the state machine's state
+        // whenever a segment rolls, and that checkpoint serves as the snapshot. We ask openraft for
+        // a snapshot only when old segments are due for deletion.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         replication_lag_threshold: u64::MAX,
@@ -239,9 +239,10 @@ pub(crate) fn raft_settings(
         // openraft allocates a buffer for its statistics in every Raft group. We don't use them, so
         // keep the buffer as small as possible.
         log_stage_capacity: Some(1),
-        // Let a follower's log shrink. If its disk lost the last entries, the leader sends them
-        // again, and until then the follower votes only for candidates that have them (see
-        // `catch_up_barrier`). A voter that lost its whole disk rejoins under a new node id.
+        // Allow a follower's log to get shorter, as it does when the follower's disk loses the last
+        // entries. The leader then resends the lost entries. Until they arrive, the follower votes
+        // only for candidates that have them (see `catch_up_barrier`). A voter that lost its whole
+        // disk instead rejoins under a new node id.
         allow_log_reversion: Some(true),
         ..openraft::Config::default()
     })

@@ -30,9 +30,9 @@ pub async fn run<T: Send + 'static>(
     submit(executor, |done| drop(done.send(work()))).await
 }
 
-/// Like [`run`], but for work without side effects, which is skipped if the caller has stopped
-/// waiting. On a slow disk, readers time out and retry, and their abandoned reads would delay the
-/// others.
+/// Like [`run`], but skips `work` if the caller has already stopped waiting, so `work` must have no
+/// side effects. On a slow disk, readers time out and retry, and running their abandoned reads
+/// would delay all other reads.
 pub(crate) async fn read<T: Send + 'static>(
     executor: &dyn Executor,
     work: impl FnOnce() -> T + Send + 'static,
@@ -89,8 +89,8 @@ impl ThreadExecutor {
 
 impl Executor for ThreadExecutor {
     fn run(&self, job: Job) {
-        // This cannot fail, because the threads outlive the sender. If it did, dropping the job
-        // would give its caller an error.
+        // Sending cannot fail, because the worker threads keep the queue open while this executor
+        // exists. Even if it failed, the job would be dropped and its caller would get an error.
         let _ = self.queue.send(job);
     }
 }

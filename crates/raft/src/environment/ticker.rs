@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Makes periodic tasks wake at the same moment, because waking the process costs more than most of
-/// them do. Each timer fires at multiples of its period, counted from a common start time.
+/// Makes periodic tasks wake at the same moment, because waking the process costs more than running
+/// most of these tasks. All timers share one start time, and each fires at multiples of its own
+/// period after that time.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticker {
     origin: Instant,

@@ -27,23 +27,24 @@ const COMMIT_DELAY: Duration = Duration::from_millis(50);
 /// yields the responses in order.
 pub(super) struct Appends<'s, S> {
     link: &'s Link,
-    /// The append requests that openraft wants to send, or `None` once it has no more. The stream
-    /// of responses then ends after the last outstanding one, as openraft expects.
+    /// The append requests that openraft wants to send, or `None` once openraft has no more. As
+    /// openraft expects, the stream of responses then ends as soon as all sent requests have been
+    /// answered.
     input: Option<S>,
-    /// The stream to the follower, which is opened only when openraft supplies the first request.
-    /// openraft backs off only while it prepares a request. If connecting failed before that,
-    /// openraft would retry in a tight loop.
+    /// The stream to the follower. It is not opened until openraft supplies the first request,
+    /// because openraft applies its retry backoff while it prepares a request. If we failed to
+    /// connect any earlier, openraft would skip the backoff and retry in a tight loop.
     stream: Option<AppendStream>,
     /// The number of requests that await a response.
     outstanding: usize,
     response_timeout: Duration,
-    /// The position of the last entry that was sent. If the last request had no entries, this is
-    /// its previous log position (Raft's `prevLogIndex` and `prevLogTerm`).
+    /// The position of the last entry that was sent. After a request without entries, this is that
+    /// request's `prevLogIndex` and `prevLogTerm`.
     sent: Option<LogPosition>,
     /// A delayed request that only advances the commit index, and when to send it.
     commit_only: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
-    /// Set if the follower is a learner whose replication is rate-limited: the leader's term, and
-    /// the earliest time at which the next request may be sent.
+    /// The leader's term, and the earliest time at which the next request may be sent. `None`
+    /// unless the follower is a learner whose replication is rate-limited.
     next_at: Option<(Term, Instant)>,
     failed: bool,
 }
@@ -141,10 +142,13 @@ where
         }
     }
 
-    /// Sends a request, but delays it if it only advances the commit index. When entries arrive one
-    /// at a time, every second request is of that kind. If new entries arrive during the delay,
-    /// their request carries the commit index and the delayed one is dropped. openraft needs no
-    /// response to a dropped request, because a later response covers all earlier ones.
+    /// Sends an append request, or delays it if it has no entries and only advances the commit
+    /// index.
+    ///
+    /// When entries arrive one at a time, half of all requests only advance the commit index. If
+    /// new entries arrive during the delay, their request carries the commit index, and the delayed
+    /// request is dropped. openraft doesn't miss the response to a dropped request, because each
+    /// response also acks all earlier requests.
     ///
     /// The delay is harmless, since no client waits for a partition's follower to apply entries.
     /// The metadata Raft group is never delayed, because every broker acts on its commits.

@@ -26,8 +26,8 @@ use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, Proposal, TypeConfig};
 use crate::store::disk_space::DiskSpace;
 
-/// The map that counts each Raft group's outstanding calls is not pruned until it holds at least
-/// this many Raft groups.
+/// The minimum size at which [`Demux`] prunes its map of outstanding calls per Raft group. Pruning
+/// removes the Raft groups that have no outstanding calls.
 const PENDING_MIN: usize = 1024;
 
 /// The maximum number of requests that one peer may have outstanding for one Raft group while this
@@ -110,10 +110,10 @@ impl Demux {
             self.pending_max = (self.pending.len() * 2).max(PENDING_MIN);
         }
         let pending = Arc::clone(self.pending.entry(group).or_default());
-        // While openraft waits for a full or hanging disk, it queues every request, and callers
-        // keep timing out and retrying. Reject the excess, or the queue would grow without bound.
-        // Don't reject them if the disk is merely slow, because the leader needs them to stay in
-        // contact with its quorum.
+        // While openraft is blocked by a full or hanging disk, it queues every request, and the
+        // callers keep timing out and sending more. Reject requests above the limit, or that queue
+        // would grow without bound. If the disk is merely slow, accept them: the leader needs our
+        // responses to stay in contact with its quorum.
         let many = Arc::strong_count(&pending) > CALLS_PER_GROUP_MAX + 1;
         if many && self.groups.space() >= DiskSpace::Full && !self.streams.contains_key(&stream) {
             let reason = format!("the replica of {group} is blocked by a full or hanging disk");
@@ -137,10 +137,10 @@ impl Demux {
         }
         match body {
             RequestBody::Append(append) => match wire::append_in(append) {
-                // When the disk is nearly full, act as if this follower were down. Still accept
-                // small entries, such as a new leader's no-op or a trim, while there is any space.
-                // Also accept entries that we already have, which the leader uses to find where our
-                // log ends.
+                // If our disk is nearly full, close the stream, so that the leader treats this
+                // follower as down. There are two exceptions. While any space is left, we accept
+                // entries without records, such as a new leader's no-op. We also accept entries
+                // that we already have, because the leader resends them to find where our log ends.
                 Ok(append) if self.lacks_space_for(&append, &handler) => {
                     self.close_stream(stream, "the follower's disk is nearly full");
                 }
@@ -173,7 +173,8 @@ impl Demux {
     }
 
     /// Handles a coalesced heartbeat: one message that replaces the heartbeats of all idle Raft
-    /// groups that the caller leads. The response lists those that are still active on this node.
+    /// groups that the calling node leads. The response lists the Raft groups whose replica on this
+    /// node is not idle.
     fn handle_heartbeat(&self, beat: v1::Beat) -> v1::BeatReply {
         let (heartbeats, list) = (self.groups.heartbeats(), beat.list);
         if beat.groups.is_empty() {
@@ -192,8 +193,9 @@ impl Demux {
         v1::BeatReply { awake, holds: false }
     }
 
-    /// Whether the request has new entries that the disk has no space for. Records are rejected
-    /// when the disk is nearly full, and all entries when the log is already waiting for space.
+    /// Whether the request has new entries that the disk has no space for. When the disk is nearly
+    /// full, only entries with records are refused. When an earlier write is already waiting for
+    /// space, all new entries are refused.
     fn lacks_space_for(
         &self,
         append: &AppendEntriesRequest<TypeConfig>,
@@ -254,9 +256,9 @@ impl Demux {
             });
             sender
         });
-        // If the queue is full, the leader has sent more outstanding requests than allowed. If it
-        // is closed, the leader has not yet seen the error that ended the stream. Either way, tell
-        // the leader that the stream is closed.
+        // Queuing the request fails in two cases. The queue is full if the leader has more requests
+        // outstanding than allowed. The queue is closed if an error ended the stream and the leader
+        // has not seen that error yet. In both cases, tell the leader that the stream is closed.
         if sender.try_send(request).is_err() {
             self.close_stream(stream, "the follower has closed this replication stream");
         }

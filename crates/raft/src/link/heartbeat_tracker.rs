@@ -28,8 +28,9 @@ pub(crate) struct HeartbeatTracker {
 struct Heard {
     list: u64,
     at: Instant,
-    /// The value of `change_count` at the time when all Raft groups in the leader's list were found
-    /// to be quiesced on this node. `None` if any of them was awake.
+    /// `Some` if every Raft group in the leader's list was also idle (quiesced) on this node. It
+    /// then holds the tracker's `change_count` at the time of that check, to show whether a local
+    /// replica has quiesced or woken since.
     quiesced: Option<u64>,
 }
 
@@ -54,9 +55,10 @@ impl HeartbeatTracker {
         self.answered.read_locked().get(&node).copied()
     }
 
-    /// Records a heartbeat in which `leader` listed its quiesced Raft groups under the id `list`.
-    /// `all_quiesced` says whether all of them are quiesced on this node too. The caller must read
-    /// [`Self::change_count`] before it checks that, and pass the value as `change_count`.
+    /// Records a heartbeat from `leader` that carried its full list of idle (quiesced) Raft groups.
+    /// `list` is the id of that list. `all_quiesced` says whether all the listed Raft groups are
+    /// quiesced on this node too. `change_count` must be the value that [`Self::change_count`]
+    /// returned before the caller computed `all_quiesced`.
     pub(crate) fn record_list(
         &self,
         leader: NodeId,
@@ -72,9 +74,9 @@ impl HeartbeatTracker {
         self.heard.write_locked().insert(leader, heard);
     }
 
-    /// Records a heartbeat from `leader` that carries only `list`, the id of the list of quiesced
-    /// Raft groups that it sent earlier. Returns `false` if the id is unknown or a local replica
-    /// has quiesced or woken since. The leader must then send the whole list again.
+    /// Records a heartbeat in which `leader` sent only `list`, the id of its earlier list of idle
+    /// (quiesced) Raft groups. Returns `false` if the leader must send the whole list again,
+    /// because the id is unknown or a local replica has since quiesced or woken.
     pub(crate) fn repeat_list(&self, leader: NodeId, list: u64) -> bool {
         let mut heard = self.heard.write_locked();
         let holds =
@@ -84,8 +86,8 @@ impl HeartbeatTracker {
         true
     }
 
-    /// Returns when the last heartbeat from `leader` arrived, provided that `list` is still the id
-    /// of its latest list of quiesced Raft groups.
+    /// Returns when the last heartbeat from `leader` arrived. Returns `None` unless `list` is the
+    /// id of the latest list of idle Raft groups that `leader` sent.
     pub(crate) fn heard(&self, leader: NodeId, list: u64) -> Option<Instant> {
         let heard = self.heard.read_locked();
         heard.get(&leader).filter(|heard| heard.list == list).map(|heard| heard.at)

@@ -38,8 +38,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The maximum number of Raft requests, or responses, that are batched into one gRPC message.
 const REQUESTS_PER_MESSAGE: usize = 256;
 
-/// Once the Raft requests batched into a gRPC message hold this many payload bytes, the message is
-/// sent without adding more.
+/// The payload size, in bytes, at which the sender stops adding Raft requests to a gRPC message and
+/// sends the message.
 const MESSAGE_BYTES_TARGET: usize = 1024 * 1024;
 
 /// The maximum number of outstanding requests on one append stream.

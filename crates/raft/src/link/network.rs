@@ -32,9 +32,9 @@ use super::session::Session;
 use super::wire;
 use crate::config::{Snapshot, TypeConfig, Vote};
 
-/// The initial and maximum backoff for an unreachable follower. Each attempt first reads a
-/// message's worth of entries, so a dead follower must not be retried often. The backoff is reset
-/// as soon as the follower returns: see `Replica::peer_returned`.
+/// The initial and maximum backoff between attempts to replicate to an unreachable follower.
+/// Attempts must be infrequent, because the leader reads a full message of entries from its log
+/// before each one. `Replica::peer_returned` resets the backoff when the follower is back.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -109,14 +109,14 @@ impl Link {
         *acked = (*acked).max(Some(last));
     }
 
-    /// Returns the last entry that the follower has acked, if the next request should report it. If
-    /// the follower restarted without that entry, the report tells it that its disk lost data.
-    /// `prev` is the request's previous log position, and `is_first` says whether the request is
-    /// the first on its stream.
+    /// Returns the follower's last acked position to include in the next request, or `None` if that
+    /// request needn't include it. A follower that restarted compares this position with its log to
+    /// detect that its disk lost acked entries. `prev` is the position just before the request's
+    /// entries. `is_first` says whether the request is the first on its stream.
     pub(super) fn acked(&self, prev: Option<LogPosition>, is_first: bool) -> Option<LogPosition> {
         match self.lane {
-            // This is a heartbeat, in which openraft sets the previous log position to the last
-            // entry that the follower acked.
+            // Requests on the control stream are heartbeats. In a heartbeat, openraft sets `prev`
+            // to the last entry that the follower acked.
             Lane::Control => prev,
             Lane::Appends if is_first => *self.acked.locked(),
             Lane::Appends => None,
@@ -124,8 +124,8 @@ impl Link {
     }
 
     /// Waits until the follower is no longer considered dead. Call this before asking openraft for
-    /// entries: openraft reads a batch of entries for each attempt and keeps it in memory during
-    /// the backoff.
+    /// entries to send. Otherwise openraft would read entries for every failed attempt, and keep
+    /// them in memory until the next attempt.
     pub(super) async fn wait_until_alive(&self) -> Result<(), RpcError> {
         if matches!(self.lane, Lane::Control) {
             return Ok(());

@@ -36,8 +36,8 @@ pub enum PeerStatus {
     Dead,
 }
 
-/// A peer's wall clock counts as having jumped if it is this many milliseconds away from the
-/// expected time, which is the peer's previous report plus the time since then.
+/// The threshold, in milliseconds, for detecting a jump of a peer's wall clock. Each time that the
+/// peer reports is compared with its previous report plus the time elapsed since.
 const CLOCK_JUMP_MS: i64 = 60 * 1000;
 
 /// The timing of the failure detector.
@@ -111,8 +111,8 @@ pub(super) struct Sinks {
     /// Receives the id of each peer that fails. This is a queue, because a watch channel could miss
     /// a failure if the peer came back immediately.
     pub(super) deaths: mpsc::UnboundedSender<NodeId>,
-    /// Receives the peer's error message if a peer refuses this node because this node was declared
-    /// permanently lost.
+    /// Receives a peer's error message when that peer refuses to talk to this node, which was
+    /// declared permanently lost.
     pub(super) fenced_by_peer: watch::Sender<Option<String>>,
     /// Incremented when a peer's clock jumps or the set of brokers changes.
     pub(super) clock_changes: AtomicU64,
@@ -154,8 +154,8 @@ impl Peer {
         self.hello.clone()
     }
 
-    /// Closes the connection. The caller must first stop the task or clear the address, or the peer
-    /// reconnects.
+    /// Closes the connection. The caller must first stop the task in [`Peer::run`] or clear the
+    /// peer's address, or that task will reconnect.
     pub(crate) fn close(&self) {
         if let Some(connection) = self.connection() {
             connection.control.close();
@@ -222,7 +222,7 @@ impl Peer {
                     self.set_status(PeerStatus::Dead);
                 }
                 self.sinks.reachability.set_unreachable(self.node, false);
-                // `self` owns the sender, so this returns only when the address changes.
+                // Wait for a new address. The channel cannot close, because `self` owns its sender.
                 if addresses.changed().await.is_err() {
                     return;
                 }
@@ -235,8 +235,8 @@ impl Peer {
                 // permanently lost. Drop the connection.
                 Ok(Ok(_)) if addresses.has_changed().unwrap_or(true) => {}
                 Ok(Ok(connection)) => {
-                    // Don't count this attempt, so that the next reconnect starts with the same
-                    // address, which worked.
+                    // `tries` selects the address for the next attempt. This address worked, so
+                    // undo the increment to try it first when we reconnect.
                     tries -= 1;
                     let began = Instant::now();
                     self.serve(connection, probing, &mut run).await;
@@ -295,8 +295,9 @@ impl Peer {
                     // The probe failed because its stream has ended. The `select!` below notices
                     // that and closes the connection.
                     Ok(Err(_)) => {}
-                    // The timeout fired much too late, so this process itself was paused. Don't
-                    // blame the peer: its response may be waiting unread.
+                    // The probe's timeout fired far too late, which means that our own process was
+                    // paused. Don't mark the peer as dead: its response may have arrived and not
+                    // been read yet.
                     Err(_) if asked.elapsed() > probing.missed * 3 / 2 => {}
                     Err(_) => {
                         let heard = control.last_heard().max(appends.last_heard());
@@ -344,9 +345,9 @@ impl Peer {
         support.filter(|_| *self.status.borrow() == PeerStatus::Live)
     }
 
-    /// Processes a probe response. `run` holds the random id that the peer's process chose at
-    /// startup. A new id means that the peer has restarted, and even a quick restart counts as a
-    /// failure.
+    /// Processes a probe response. `run` remembers the random id that the peer's process chose at
+    /// startup. If the response has a different id, the peer has restarted. That counts as a
+    /// failure of the peer, however quick the restart was.
     fn record_probe(&self, response: &RaftResponse, run: &mut Option<u64>) {
         let Some(ResponseBody::Probe(reply)) = &response.body else { return };
         self.observed.locked().low_on_space = reply.low_on_space;
@@ -368,8 +369,8 @@ impl Peer {
         }
         self.sinks.reachability.record(self.node, reply.reachability.as_ref());
         let cannot_reach_us = self.sinks.reachability.reported_us_unreachable(self.node).is_some();
-        // A leader that cannot connect to this node cannot replicate to it, so treat that like a
-        // failure of the peer.
+        // If the peer cannot connect to this node, it cannot replicate to this node either. Report
+        // the peer as failed, so that the Raft groups that it leads can fail over.
         let could_reach_us =
             !std::mem::replace(&mut self.observed.locked().cannot_reach_us, cannot_reach_us);
         if could_reach_us && cannot_reach_us {
@@ -378,9 +379,9 @@ impl Peer {
         }
     }
 
-    /// Whether this peer should be replaced as a leader. `heard` is the time of its last message as
-    /// the leader. Returns `true` if the peer has since died or become unable to connect to this
-    /// node, or if it has sent nothing for `wait_max`.
+    /// Whether this peer, the leader of some Raft group, should be replaced. `heard` is when its
+    /// last message for that Raft group arrived. Returns `true` if the peer has since died or
+    /// become unable to connect to this node, or if it has sent nothing for `wait_max`.
     pub(crate) fn is_gone(&self, heard: Option<Instant>, wait_max: Duration) -> bool {
         let is_dead = *self.status.borrow() == PeerStatus::Dead;
         let lost = self.observed.locked().lost;

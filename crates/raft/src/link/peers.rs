@@ -76,11 +76,12 @@ impl Peers {
         learner_throttle: LearnerThrottle,
         fence: Arc<Fence>,
     ) -> (Arc<Self>, mpsc::UnboundedReceiver<NodeId>) {
-        // A peer sends at most a few events per probe or reconnect, and the receiver handles each
-        // without awaiting, so the queue stays about as short as the list of peers.
+        // This queue of peer failures needs no bound. Each peer adds at most a few events per probe
+        // or reconnect, and the receiver never waits while it handles one. So the queue holds
+        // roughly one event per peer at most.
         let (deaths, died) = mpsc::unbounded_channel();
-        // A live peer sends its list of unreachable nodes with every probe. Let a list expire only
-        // after several probes in a row were missed.
+        // With every probe, a live peer reports which nodes it cannot connect to. Let such a report
+        // expire only after the peer has missed several probes in a row.
         let reachability = Arc::new(Reachability::new(me, probing.every + probing.missed));
         let (known, liveness, fenced_by_peer, clock_changes) = Default::default();
         let sinks = Arc::new(Sinks { deaths, fenced_by_peer, clock_changes, reachability });
@@ -125,9 +126,9 @@ impl Peers {
         panic_among(&mut self.known.locked().tasks)
     }
 
-    /// Whether `leader` has failed since `heard`, the time of its last message. A silent leader
-    /// counts as failed after only about half the failure timeout, so that this node supports the
-    /// election of another follower that detected the failure slightly earlier.
+    /// Whether `leader` has failed since `heard`, the time of its last message. Here, silence for
+    /// about half the usual failure timeout already counts as a failure. Another follower may time
+    /// out slightly before this node does, and this node should then be ready to vote for it.
     pub(crate) fn has_lost(self: &Arc<Self>, leader: NodeId, heard: Option<Instant>) -> bool {
         let Probing { every, missed, .. } = self.probing;
         self.get(leader).is_gone(heard, (missed / 2).max(every * 2))
@@ -176,8 +177,8 @@ impl Peers {
         }
     }
 
-    /// Watches for a peer to refuse this node because this node was declared permanently lost. The
-    /// value is the peer's error message.
+    /// Returns a channel that reports when a peer refuses to talk to this node, which was declared
+    /// permanently lost. The channel's value is the peer's error message.
     pub(crate) fn fenced_by_peer(&self) -> watch::Receiver<Option<String>> {
         self.sinks.fenced_by_peer.subscribe()
     }
@@ -195,8 +196,8 @@ impl Peers {
         }
     }
 
-    /// Adds the addresses of nodes that connected to this one, but are not registered brokers, to
-    /// the known addresses.
+    /// Starts connecting to the nodes that have connected to this node but are not in the broker
+    /// registry, at the addresses that they advertised.
     pub(crate) fn connect_to_callers(self: &Arc<Self>) {
         let addresses = {
             let mut known = self.known.locked();
@@ -236,9 +237,9 @@ impl Peers {
         wanted.map(|(node, _)| *node).filter(|node| live.contains(node)).collect()
     }
 
-    /// Estimates the other brokers' wall clocks from their last reports, even if they are down.
-    /// Removed brokers are excluded. So is the old node id of a broker that rejoined with an empty
-    /// disk, or that broker's clock would count twice.
+    /// Estimates the current wall-clock time of each other broker from the time that it last
+    /// reported. Brokers that are down are included, but removed brokers are not. A broker that
+    /// rejoined with an empty disk counts only once, under its new node id.
     pub(crate) fn clocks(&self) -> BTreeMap<NodeId, Timestamp> {
         let known = self.known.locked();
         let members = known.peers.iter().filter(|(node, _)| known.addresses.contains_key(node));

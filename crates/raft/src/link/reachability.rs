@@ -15,9 +15,9 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, NodeId};
 use tokio::time::Instant;
 
-/// A pair of brokers counts as connected in only one direction once both have reported the same
-/// unreachable nodes for this long. The delay is needed because, after a restart or a healed
-/// network partition, one direction always reconnects slightly before the other.
+/// How long two brokers' reports of unreachable nodes must stay unchanged before we conclude that
+/// the two can connect in only one direction. After a restart or a healed network partition, one
+/// direction always reconnects slightly before the other, which should not be reported.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// A pair of brokers that can connect in only one direction.
@@ -87,7 +87,8 @@ impl Reachability {
         }
     }
 
-    /// When `node` last reported that it cannot connect to this node, if that is its latest report.
+    /// If the latest report from `node` says that it cannot connect to this node, returns when that
+    /// report arrived.
     pub(crate) fn reported_us_unreachable(&self, node: NodeId) -> Option<Instant> {
         let reports = self.reports();
         let report = reports.get(&node)?;

@@ -28,8 +28,8 @@ const MESSAGE_BYTES: usize = 1024 * 1024;
 /// The number of messages that the server reads ahead of the client.
 const MESSAGES_AHEAD: usize = 2;
 
-/// The timeout for the first response, since the server's disk may hang. A longer timeout delays
-/// asking another replica, so the repair takes longer.
+/// How long to wait for the other replica's first response, since its disk may hang. With a longer
+/// timeout, a repair takes longer to move on to the next replica.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for each later message, which may be a 16 MiB entry on a slow link.
@@ -43,10 +43,11 @@ async fn within<T>(wait_max: Duration, message: impl Future<Output = T>) -> Resu
 /// The sending end of a response stream.
 type ResponseSender = mpsc::Sender<Result<v1::ReadLogResponse, Status>>;
 
-/// Streams the requested entries of `log` to another replica. `permit` limits the number of
-/// concurrent `ReadLog` calls, and is held until the last entry is sent. Only the leader may serve
-/// a request without an end index, so such a request needs a `handler` to confirm that this replica
-/// leads.
+/// Streams the requested entries of `log` to another replica.
+///
+/// Only the leader may serve a request that has no end index. For such a request, `handler` is used
+/// to confirm that this replica is the leader. `permit` limits the number of concurrent `ReadLog`
+/// calls, and is held until the last entry is sent.
 pub(super) fn serve(
     handler: Option<Arc<dyn RequestHandler>>,
     log: Arc<Log>,
@@ -175,12 +176,12 @@ fn entry_in(entry: v1::RaftEntry) -> Result<NewEntry, Status> {
 
 /// A stream of log entries from another replica.
 pub(crate) struct LogStream {
-    /// The source replica's term and node id, which show that a quorum has just confirmed it as the
-    /// leader. Set only if the request had no end index. Only the leader may serve such a request,
-    /// whereas any replica may serve a bounded range.
+    /// The term and node id of the source replica, if a quorum has just confirmed it as the leader.
+    /// Only a request without an end index needs that confirmation. For a bounded range, which any
+    /// replica may serve, this is `None`.
     pub(crate) vote: Option<Vote>,
-    /// If the source replica has already deleted the first requested entries: its snapshot
-    /// (checkpoint), after which the streamed entries start.
+    /// The source replica's snapshot, which it sends if it has already deleted the first requested
+    /// entries. The streamed entries then start after this snapshot.
     pub(crate) start: Option<Checkpoint>,
     /// The first index of the source log.
     pub(crate) first: LogIndex,

@@ -49,9 +49,9 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>>;
-    /// Checks that the log still has the entry at `acked`, which the leader says that this replica
-    /// has acked. If the entry is missing, the disk has lost data. `vote` holds that leader's term
-    /// and node id.
+    /// Checks whether this replica's disk has lost data. The leader reports that this replica acked
+    /// the entry at `acked`, so the log should still have that entry. `vote` holds the leader's
+    /// term and node id.
     fn check_acked(&self, vote: Vote, acked: LogPosition);
     /// Handles a vote request.
     fn vote(
@@ -78,10 +78,12 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     fn confirm(&self) -> BoxFuture<'static, Result<Vote, String>>;
     /// The replica's log.
     fn log(&self) -> Arc<Log>;
-    /// Handles an idle leader's request to quiesce, that is, to stop this replica's timers. `term`
-    /// and `last` are the leader's term and last log index. The request is part of a list of idle
-    /// Raft groups, and later heartbeats repeat only that list's id, `list`. Returns `false` if the
-    /// replica declines.
+    /// Handles an idle leader's request that this replica quiesce, that is, stop its timers.
+    /// Returns `false` if the replica declines.
+    ///
+    /// `term` and `last` are the leader's term and last log index. The leader's node sends these
+    /// requests for all its idle Raft groups in one list. `list` is the id of that list, which
+    /// later heartbeats send in place of the list.
     fn quiesce_under(&self, leader: NodeId, term: Term, last: LogIndex, list: u64) -> bool;
 }
 
@@ -98,8 +100,8 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     fn executor(&self) -> Arc<dyn Executor>;
 
     /// Reports the log positions of the local replicas, so that the caller can choose the most
-    /// up-to-date replica for a recovery. If the request says so, this node first cuts off (fences)
-    /// the nodes that the request declares lost.
+    /// up-to-date replica for a recovery. The request may also tell this node to fence some lost
+    /// nodes first, that is, to refuse all further traffic with them.
     fn survey(&self, asked: v1::SurveyRequest)
     -> BoxFuture<'_, Result<v1::SurveyResponse, Status>>;
 
@@ -113,8 +115,8 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
     /// This node's own wall clock, without any correction for skew from the other brokers' clocks.
     fn clock(&self) -> Timestamp;
 
-    /// Whether this node's clock may be wrong: it is far ahead of some other brokers' clocks, and
-    /// neither side has a majority.
+    /// Whether this node's clock may be wrong. That is the case when the brokers' clocks are evenly
+    /// split between an earlier and a much later time, and this node has the later time.
     fn is_clock_suspect(&self) -> bool;
 
     /// Whether this node has a storage problem: its disk is nearly full or hangs, or its metadata
@@ -184,10 +186,10 @@ impl RaftServer {
 
         let run = self.run;
         let mut stopped = self.stopped.clone();
-        // This channel is bounded in practice, because each outstanding request gets one response.
-        // An append stream has at most `STREAM_WINDOW` requests outstanding, and other responses
-        // are small. If the caller stops reading, its liveness probes time out and it closes the
-        // connection.
+        // This queue of responses needs no bound of its own, because it holds only one response per
+        // outstanding request. An append stream has at most `STREAM_WINDOW` outstanding requests,
+        // and all other responses are small. If the calling broker stops reading responses, its
+        // liveness probes time out and it closes the connection.
         let (responses, receiver) = mpsc::unbounded_channel();
         let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
         tokio::spawn(gather(receiver, messages));

@@ -31,8 +31,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 #[error("connection to the broker was lost")]
 pub(crate) struct ConnectionLost;
 
-/// The caller that waits for the responses with one stream id: either a single request, or one Raft
-/// group's stream of append requests.
+/// A caller that waits for the responses tagged with its stream id. The id identifies either a
+/// single request or one Raft group's stream of append requests.
 #[derive(Debug)]
 enum Waiter {
     Call(oneshot::Sender<RaftResponse>),
@@ -232,8 +232,8 @@ async fn write(
     }
 }
 
-/// A stream id for which a caller awaits responses. Dropping it removes the caller from the
-/// session, so that later responses with this id are discarded.
+/// A caller's registration to receive the responses tagged with one stream id. Once it is dropped,
+/// the session discards further responses with that id.
 #[derive(Debug)]
 struct Registered {
     session: Arc<Session>,

@@ -64,9 +64,10 @@ pub(crate) fn log_id_in(id: v1::RaftLogId) -> LogId {
 pub(crate) fn append_out(request: AppendEntriesRequest<TypeConfig>) -> (v1::AppendRequest, usize) {
     let entries: Vec<v1::RaftEntry> = request.entries.into_iter().map(entry_out).collect();
     let bytes = entries.iter().flat_map(|entry| &entry.parts).map(bytes::Bytes::len).sum();
-    // openraft first checks that this replica leads and only then reads the commit position. A
-    // leader that is deposed in between can read a position that its successor committed. Don't
-    // send that position: the follower would commit the deposed leader's entries.
+    // Omit the commit position if its term is later than this leader's term. That can happen if the
+    // leader is deposed after openraft checks its role but before openraft reads the commit
+    // position. The position then refers to the new leader's log, and the follower would wrongly
+    // commit the deposed leader's entries up to it.
     let term = request.vote.leader_id.term;
     let commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     let message = v1::AppendRequest {

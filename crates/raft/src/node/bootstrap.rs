@@ -39,9 +39,10 @@ const FIRST_ELECTION_PAUSE: Duration = Duration::from_millis(20);
 /// succession, before it retries at a slower pace.
 const FIRST_ELECTION_TRIES: u32 = 6;
 
-/// How long a newly opened replica waits for a leader before it campaigns. It first waits for
-/// `LEADERLESS_FIRST`, plus `LEADERLESS_STEP` for each voter with a lower id. The wait then doubles
-/// up to `LEADERLESS_MAX`, because each new attempt aborts an election that may just be slow.
+/// How long a newly opened replica waits for a leader before it campaigns. The first wait is
+/// `LEADERLESS_FIRST`, plus `LEADERLESS_STEP` for each voter with a lower node id. The wait doubles
+/// after each attempt, up to `LEADERLESS_MAX`, because retrying too soon would abort an election
+/// that is merely slow.
 const LEADERLESS_FIRST: Duration = Duration::from_secs(1);
 const LEADERLESS_STEP: Duration = Duration::from_millis(200);
 const LEADERLESS_MAX: Duration = Duration::from_secs(8);
@@ -68,8 +69,8 @@ pub(super) async fn write_if_missing(log: &Arc<Log>, first: NewEntry) -> io::Res
     Ok(())
 }
 
-/// Campaigns in the first election until there is a leader. Pre-vote avoids using up terms while
-/// the other voters are still opening their replicas.
+/// Campaigns in a new Raft group's first election until there is a leader. Each attempt starts with
+/// a pre-vote, so the term doesn't grow while the other voters are still opening their replicas.
 pub(super) async fn run_first_election(replica: Replica) {
     campaign(&replica, iter::once(Duration::ZERO), || true).await;
     let pauses = (1..FIRST_ELECTION_TRIES).map(|tried| FIRST_ELECTION_PAUSE * (1 << (tried - 1)));
@@ -81,8 +82,8 @@ pub(super) async fn run_first_election(replica: Replica) {
 }
 
 /// Campaigns until there is a leader. This speeds up the election after all voters restart
-/// together. No replica has seen a leader fail in that case, so all would otherwise wait for the
-/// long election timeout.
+/// together. Fast failover doesn't start in that case, because no replica has seen a leader fail,
+/// so the replicas would otherwise wait for the long election timeout.
 pub(super) async fn campaign_while_leaderless(replica: Replica) {
     let before = replica.voters().iter().take_while(|voter| **voter != replica.me).count();
     let first = LEADERLESS_FIRST + LEADERLESS_STEP * before as u32;

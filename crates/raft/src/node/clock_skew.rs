@@ -17,9 +17,9 @@ use super::Shared;
 use crate::environment::clock::Clock;
 use crate::link::peers::Peers;
 
-/// The maximum tolerated skew from the other brokers' clocks. With a lower limit, poorly
-/// synchronized clocks would flap between corrected and uncorrected. A higher limit lets retention
-/// be wrong by that much more.
+/// How far a broker's clock may differ from the other brokers' clocks before it counts as wrong.
+/// With a lower limit, the correction of a poorly synchronized clock would keep switching on and
+/// off. With a higher limit, records could expire that much earlier or later than they should.
 const SKEW_MAX_MS: i64 = 60 * 60 * 1000;
 
 /// How long the result of comparing the brokers' clocks is cached. It must expire even if no clock
@@ -33,15 +33,18 @@ const JUMP_MS: i64 = 60 * 1000;
 /// How one broker's clock compares with the clocks of all brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClockStatus {
-    /// The clock agrees with most brokers' clocks, or the brokers are evenly split and it is among
-    /// the earlier clocks.
+    /// The clock is trusted. Either it agrees with most brokers' clocks, or the brokers are evenly
+    /// split between two times and this clock shows the earlier time.
     InSync,
-    /// The brokers are evenly split and this clock is among the later ones, so it may or may not be
-    /// wrong. The broker avoids leading and deletes no expired records. We distrust the later
-    /// clocks because a future timestamp would stay in the log permanently, whereas a leader whose
-    /// clock is behind just reuses the log's last timestamp.
+    /// The clock may be wrong: the brokers are evenly split between two times, and this clock shows
+    /// the later time. Its broker avoids leading and deletes no expired records.
+    ///
+    /// We distrust the later time because it can do more harm. A timestamp from the future would
+    /// stay in the log permanently, whereas a leader whose clock is behind just reuses the log's
+    /// last timestamp.
     Suspect,
-    /// The clock is far from most brokers' clocks. Adding `correction_ms` to it gives their median.
+    /// The clock is far from most brokers' clocks. Adding `correction_ms` to its time gives the
+    /// median of all brokers' clocks.
     Skewed { correction_ms: i64 },
 }
 
@@ -91,8 +94,8 @@ impl AgreedClock {
         self.own.now()
     }
 
-    /// Whether the local clock may be wrong: it is far ahead of some other brokers' clocks, and
-    /// neither side has a majority.
+    /// Whether the local clock may be wrong. That is the case when the brokers' clocks are evenly
+    /// split between an earlier and a much later time, and the local clock shows the later time.
     pub(super) fn is_suspect(&self) -> bool {
         self.compare().status == ClockStatus::Suspect
     }
@@ -128,8 +131,9 @@ impl Clock for AgreedClock {
 }
 
 impl Shared {
-    /// Returns the live nodes whose clocks are far from the majority's, or far ahead of others when
-    /// there is no majority.
+    /// Returns the live nodes whose clocks appear to be wrong, because they are far from most
+    /// brokers' clocks. If the brokers are evenly split between an earlier and a much later time,
+    /// returns the nodes with the later time.
     pub(super) fn skewed_clocks(&self) -> BTreeSet<NodeId> {
         let mut clocks: BTreeMap<NodeId, Timestamp> = self.peers.clocks();
         clocks.insert(self.config.node, self.clocks.own());

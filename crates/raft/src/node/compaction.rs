@@ -31,11 +31,12 @@ use crate::throttle::Throttle;
 const STEP_BYTES: usize = 512 * 1024;
 
 /// The maximum decompressed size of a batch that compaction rewrites. Larger batches are left
-/// unchanged. A pass uses about three times this much memory, plus its key map.
+/// unchanged. Compacting a log takes about three times this much memory, plus the memory for the
+/// map of record keys.
 pub const COMPACT_DECOMPRESS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// After the log has been idle for this long, the leader appends an entry so that replicas can roll
-/// their active segments.
+/// How long a log that awaits compaction may be idle before the leader appends an entry to it.
+/// Replicas roll their active segment only on an append, and can compact it only once it is rolled.
 const IDLE: Duration = Duration::from_secs(30);
 
 /// How long the leader waits for a replica to report how far it has compacted, or for a compaction
@@ -47,8 +48,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct CompactionConfig {
     /// The maximum bytes per second that compaction reads. 0 disables compaction.
     pub rate_max: u64,
-    /// The maximum size of the key map in bytes. If the keys don't fit, the log is read more than
-    /// once.
+    /// The maximum size, in bytes, of the map of record keys that compaction builds. If the keys
+    /// don't fit, the log is read more than once.
     pub keys_bytes_max: usize,
 }
 
@@ -113,9 +114,9 @@ impl Shared {
         let mature_to = match state.to_mature() {
             Some(to) => match self.has_compacted(partition, to).await {
                 ReplicaProgress::Compacted => Some(to),
-                // A replica can compact only closed segments, and closes its active segment only
-                // when the next entry arrives. An idle topic gets no new entries, so append a
-                // compaction command that has no other effect.
+                // A replica can compact its active segment only after rolling it, and rolls it only
+                // when the next entry arrives. An idle partition gets no new entries, so append
+                // one: a compaction command for offset 0, which changes nothing else.
                 ReplicaProgress::Lagging if is_idle(&partition.replica.log, now) => {
                     Some(Offset::ZERO)
                 }

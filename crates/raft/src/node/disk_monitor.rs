@@ -32,15 +32,16 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// move whenever a busy disk stalls. If it is too long, their partitions stay unavailable.
 const HANGS_AFTER: Duration = Duration::from_secs(5);
 
-/// The id of the oldest unfinished disk flush, and the time when it became the oldest.
+/// Tracks the oldest unfinished disk flush: its id, and since when it has been the oldest.
 struct Oldest {
     number: Option<u64>,
     since: Instant,
 }
 
 impl Oldest {
-    /// Records `number`, the id of the oldest unfinished flush, if there is one. Returns whether
-    /// the disk hangs, that is, whether the same flush has been the oldest for `HANGS_AFTER`.
+    /// Returns whether the disk hangs, that is, whether one flush has remained the oldest
+    /// unfinished flush for `HANGS_AFTER`. `number` is the id of the flush that is the oldest now,
+    /// if any.
     fn update(&mut self, number: Option<u64>) -> bool {
         if number.is_none() || number != self.number {
             *self = Self { number, since: Instant::now() };

@@ -14,9 +14,9 @@ use super::{Kind, Shared};
 use crate::link::peer::PeerStatus;
 use crate::store::disk_space::DiskSpace;
 
-/// How long each voter waits for the previous one to take over, so that they don't split the vote.
-/// The delay grows with the number of leaderless Raft groups, because their elections compete for
-/// CPU.
+/// The delay between the voters' turns to campaign after a leader fails. Taking turns keeps them
+/// from splitting the vote. The delay grows with the number of leaderless Raft groups, because
+/// their elections compete for CPU.
 const TAKE_OVER_STEP: Duration = Duration::from_millis(120);
 const TAKE_OVER_STEP_EACH: Duration = Duration::from_millis(2);
 const TAKE_OVER_STEP_MAX: Duration = Duration::from_secs(1);
@@ -67,9 +67,10 @@ pub(super) async fn follow_returns(shared: Arc<Shared>) {
     }
 }
 
-/// While the disk is full or hangs, transfers leadership of the metadata and coordinator Raft
-/// groups to healthy nodes. Their followers keep committing, so entries would pile up in this
-/// node's memory. The broker moves partition leaders itself, at an earlier threshold.
+/// While this node's disk is full or hangs, transfers leadership of the metadata and coordinator
+/// Raft groups to healthy nodes. Otherwise the followers would keep committing entries that this
+/// node cannot write, and those would pile up in its memory. Partitions are not handled here: the
+/// broker transfers their leadership earlier, when the disk is nearly full.
 pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
     let mut space = shared.space.subscribe();
     while space.wait_for(|space| *space >= DiskSpace::Full).await.is_ok() {
@@ -80,8 +81,8 @@ pub(super) async fn hand_over_when_full(shared: Arc<Shared>) {
             let of_commands = groups.values().filter(|it| !matches!(it.kind, Kind::Partition(_)));
             of_commands.map(|hosted| Arc::clone(&hosted.replica)).collect()
         };
-        // Don't cancel a transfer: the leader would keep rejecting writes. Each has its own
-        // timeout.
+        // Wait for every transfer to finish or time out. If a transfer were cancelled midway, the
+        // leader would keep rejecting writes.
         join_all(commands.iter().map(|replica| replica.hand_over(&healthy))).await;
         sleep(HAND_OVER_EVERY).await;
     }

@@ -28,24 +28,24 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for a response before sending the same peer another heartbeat.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The node scans all Raft groups once per this many heartbeats, even if none has changed. The scan
-/// stops the heartbeats and timers of idle Raft groups, and restarts them for those that have lost
-/// contact with their leader or quorum.
+/// The number of heartbeats between periodic scans of all Raft groups. A scan stops the heartbeats
+/// and timers of each Raft group that has become idle. It restarts them in each idle Raft group
+/// that has lost contact with its leader or quorum.
 const SCAN_EVERY_HEARTBEATS: u32 = 4;
 
-/// The maximum number of consecutive heartbeats that carry only the id of the list of quiesced Raft
-/// groups. The next heartbeat sends the whole list again.
+/// How many heartbeats in a row may omit an unchanged list of idle Raft groups and carry only its
+/// id. The heartbeat after those carries the whole list again.
 const REPEATS_MAX: u32 = 19;
 
-/// If a node has at least this many Raft groups, a new Raft group stops its heartbeats after a
-/// shorter idle time. Otherwise, when many are created at once, the heartbeats of the first ones
-/// would slow down the creation of the rest. With fewer Raft groups, heartbeats are cheap and a
-/// first write is likely to follow soon.
+/// The number of Raft groups from which a node counts as having many. On such a node, a new and
+/// unused Raft group stops its heartbeats early, after `UNUSED_AFTER`. Otherwise, when many Raft
+/// groups are created at once, the heartbeats of the first would slow down the creation of the
+/// rest. On other nodes this doesn't pay: heartbeats are cheap, and a first write is likely soon.
 const MANY_GROUPS: usize = 100;
 
 /// How long a new Raft group must be idle before it stops its heartbeats, on a node with at least
-/// `MANY_GROUPS` Raft groups. This is long enough for a write that was waiting for the Raft group
-/// to reach its log.
+/// `MANY_GROUPS` Raft groups. If a write was waiting for the Raft group to be created, this gives
+/// the write enough time to reach the log first.
 const UNUSED_AFTER: Duration = Duration::from_millis(100);
 
 /// A heartbeat that was sent, and its response.
@@ -68,7 +68,8 @@ type Support = BTreeMap<NodeId, bool>;
 /// peers in heartbeats.
 #[derive(Default)]
 struct Lists {
-    /// The id of the current lists. A heartbeat sends only this id while the lists are unchanged.
+    /// The id of the lists of idle Raft groups that were last sent. While those lists are
+    /// unchanged, heartbeats carry only this id.
     list: u64,
     /// How many times local replicas had quiesced or woken when the lists were built. If the count
     /// has changed since, the lists are out of date.
@@ -117,9 +118,8 @@ pub(super) async fn send_heartbeats(shared: Arc<Shared>) {
     let mut due = Instant::now();
     let mut sent: JoinSet<Sent> = JoinSet::new();
     let mut waiting = BTreeSet::new();
-    // Heartbeats carry a numbered list of quiesced (idle) Raft groups. The numbers start at a
-    // random value, so that a peer
-    // cannot mistake a new list for one that this node sent before a restart.
+    // Each list of idle Raft groups that we send has an id. Start the ids at a random value, so
+    // that a peer cannot mistake a new list for one that this node sent before a restart.
     let mut lists = Lists { list: shared.run, repeats: REPEATS_MAX, ..Lists::default() };
     loop {
         tokio::select! {
@@ -207,8 +207,9 @@ async fn send(shared: Arc<Shared>, node: NodeId, list: u64, due: Due) -> Sent {
 fn handle_response(shared: &Shared, sent: Sent) -> bool {
     let named = !sent.groups.is_empty();
     let Some(reply) = sent.reply.filter(|reply| named || reply.holds) else { return false };
-    // Wake the Raft groups whose replica on the peer is awake. Do that before recording the
-    // response, which would otherwise count as the peer confirming this node as their leader.
+    // If the peer's replica of a Raft group is no longer idle, wake our leader of that Raft group.
+    // Do so before recording the response, because an idle leader takes any recorded response as
+    // proof that the peer still follows it.
     for index in &reply.awake {
         if let Some((replica, _)) = sent.groups.get(*index as usize) {
             replica.wake();

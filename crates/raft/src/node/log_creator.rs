@@ -17,9 +17,10 @@ type Created = Result<Arc<Log>, OpenError>;
 pub(super) struct LogCreator(Mutex<Vec<(NewLog, oneshot::Sender<Created>)>>);
 
 impl LogCreator {
-    /// Builds a log in a temporary directory, then renames it into place in one batch with all
-    /// other logs that are ready by then. Batches form without a timer, because the rename job
-    /// waits in the executor's queue behind the jobs that build the other logs.
+    /// Creates a log: builds it in a temporary directory, and then renames it into place. One job
+    /// renames all logs that have been built by the time it runs. That batches the renames without
+    /// a timer, because the job waits in the executor's queue until the earlier build jobs have
+    /// started.
     pub(super) async fn create(
         self: &Arc<Self>,
         executor: &dyn Executor,

@@ -1,4 +1,4 @@
-//! Decides how long logs keep deleted segment files for recycling.
+//! Decides how long a log keeps the files of deleted segments, which it can reuse for new segments.
 
 use std::io;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ pub(super) async fn delete_all(shared: &Shared) {
     join_all(logs.into_iter().map(|log| keep(shared, log, 0))).await;
 }
 
-/// Removes the old segment files that were kept for reuse as soon as the disk runs low, so that the
-/// space they take never causes a write to be rejected.
+/// Whenever the disk runs low on space, removes the old segment files that the logs kept for reuse.
+/// Those files must never be the reason that a write is rejected.
 pub(super) async fn delete_when_low(shared: Arc<Shared>) {
     let mut space = shared.space.subscribe();
     while space.changed().await.is_ok() {

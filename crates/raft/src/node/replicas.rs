@@ -182,12 +182,14 @@ impl Node {
     }
 
     /// Stops a replica and deletes its files, but keeps its vote. Does nothing if there is no
-    /// replica. Call this only after a membership entry has removed this node, with that entry's
-    /// index as `released`, or after the topic's deletion is committed, with `released` set to 0.
+    /// replica. Call this only in one of two cases:
+    ///
+    /// - A membership entry has removed this node. Pass that entry's index as `released`.
+    /// - The topic's deletion is committed. Pass 0 as `released`.
     ///
     /// If the replica is later recreated, it stays out of elections until its log reaches
-    /// `released`. Other replicas may not have seen that membership and may still count it as a
-    /// voter.
+    /// `released`. Other replicas may have missed the removal, and would still count the empty
+    /// replica as a voter.
     ///
     /// # Errors
     /// The disk failed.
@@ -267,7 +269,8 @@ impl Node {
         let hosted = Hosted { replica: Arc::new(replica.clone()), kind };
         let mut groups = self.shared.groups.write_locked();
         if self.shared.is_closing.load(Ordering::SeqCst) {
-            // The node has already listed the replicas to stop, so this one would outlive it.
+            // The node is shutting down and has already collected the replicas to stop. Stop this
+            // replica here, or it would keep running.
             tokio::spawn(replica.stop());
             return;
         }
@@ -364,10 +367,13 @@ impl Node {
         })
     }
 
-    /// Opens the Raft group's log, or creates it with its `first` entry if this node has no trace
-    /// of it. A replica that is only partly present is quarantined, because it may have forgotten a
-    /// vote. The returned flag is `true` if an incomplete write was discarded from the end of the
-    /// log, and the other replicas have not yet confirmed that no committed entry was lost.
+    /// Opens the Raft group's log. If this node has never stored the log, creates it with the entry
+    /// `first`. If only part of the replica's data is present, the replica is quarantined, because
+    /// it may have forgotten a vote.
+    ///
+    /// Also returns whether the log's end still needs checking. That is the case if an incomplete
+    /// write was discarded there, until the other replicas confirm that no committed entry was
+    /// lost.
     async fn open_log(
         &self,
         group: RaftGroupId,
@@ -380,8 +386,9 @@ impl Node {
                 move || (Log::open(env.clone(), group, config), Log::has_torn_marker(&env, group));
             let (opened, has_marker) = shared.blocking(open).await?;
             opened.map(|opened| {
-                // If the file that records a discarded torn tail cannot be checked, assume that it
-                // exists. That is safe, because it only restricts this replica's votes.
+                // A marker file records that an incomplete write was discarded in an earlier run.
+                // If we cannot tell whether the file exists, assume that it does. That is safe,
+                // because it only restricts this replica's votes.
                 let is_torn = opened.torn_bytes > 0 || has_marker.unwrap_or(true);
                 (report_recovery(opened, &shared.scrubber.counters), is_torn)
             })
@@ -411,9 +418,9 @@ impl Node {
         }
     }
 
-    /// Counts corruption that prevents a replica from opening, and returns the error that
-    /// quarantines the replica. The repair is often so quick that the count is the only trace that
-    /// monitoring sees.
+    /// Counts a corruption that prevents a replica from opening, and returns the error that
+    /// quarantines the replica. The repair is often so quick that monitoring never sees the replica
+    /// offline, and notices the corruption only through this counter.
     fn count_corruption(&self, group: RaftGroupId, reason: String) -> Error {
         self.shared.scrubber.counters.found();
         Error::Quarantined { group, reason, is_repairable: true }

@@ -26,12 +26,12 @@ pub struct NodeConfig {
     /// The segment size of the metadata and coordinator logs. Each segment starts with a snapshot,
     /// so smaller segments write more snapshots and larger ones replay more commands at startup.
     pub commands_segment_bytes: u64,
-    /// The interval between a leader's Raft heartbeats, which are the main cost when many Raft
-    /// groups are active. Failures are normally detected sooner, by the probes between brokers: see
-    /// `probe`.
+    /// The interval between a leader's Raft heartbeats. Heartbeats are the main overhead when many
+    /// Raft groups are active. Failure detection normally doesn't depend on them, because the
+    /// liveness probes between brokers (`probe`) are faster.
     pub heartbeat: Duration,
-    /// The minimum election timeout. It is much longer than `probe_missed`, because heartbeats can
-    /// be late under heavy load, and elections would only add to that load.
+    /// The minimum election timeout. It is much longer than the failure timeout (`probe_missed`),
+    /// because heartbeats can be late under heavy load, and elections would only add to that load.
     pub election_min: Duration,
     /// The maximum election timeout. It is also the leader's lease: the time after a leader's last
     /// message during which its followers reject other candidates.
@@ -42,16 +42,16 @@ pub struct NodeConfig {
     /// short, busy brokers lose leadership. If it is too long, failover from a frozen broker is
     /// slow.
     pub probe_missed: Duration,
-    /// How long a Raft group must be idle before it quiesces, which stops its heartbeats and
-    /// timers. `None` disables quiescence. A short time makes occasional writes pay a round trip to
-    /// wake the Raft group. A long time makes idle Raft groups cost more.
+    /// How long a Raft group must be idle before it quiesces, that is, stops its heartbeats and
+    /// timers. `None` disables quiescence. With a short time, more writes must first wake their
+    /// Raft group, which takes a round trip. With a long time, idle Raft groups use more CPU.
     pub sleep_after: Option<Duration>,
     /// The interval between checks for segments to delete. A longer interval makes retention less
     /// precise.
     pub clean_every: Duration,
-    /// The maximum number of deleted segment files that each log keeps for a few cleaning rounds,
-    /// to reuse them for new segments. A lower limit slows down busy logs, and a higher one uses
-    /// more disk space.
+    /// The maximum number of deleted segment files that each log keeps to reuse for new segments. A
+    /// file that stays unused is removed after a few retention checks. A lower limit slows down
+    /// busy logs, and a higher one uses more disk space.
     pub spares_max: usize,
     /// The settings of the scrubber, which rereads logs to detect corruption.
     pub scrubbing: ScrubConfig,

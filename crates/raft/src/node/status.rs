@@ -83,8 +83,9 @@ impl Node {
         !self.shared.is_low_on_space() && !self.shared.is_clock_suspect()
     }
 
-    /// Returns the nodes whose wall clock is far from the majority's, or far ahead if there is no
-    /// majority.
+    /// Returns the live nodes whose wall clocks appear to be wrong, because they are far from most
+    /// brokers' clocks. If the brokers are evenly split between an earlier and a much later time,
+    /// returns the nodes with the later time.
     #[must_use]
     pub fn skewed_clocks(&self) -> BTreeSet<NodeId> {
         self.shared.skewed_clocks()

@@ -48,8 +48,8 @@ pub struct Partition {
     /// The queue for requests other than appends, such as advancing the log start offset. It is
     /// separate so that they don't wait behind throttled batches.
     pub(crate) controls: mpsc::Sender<ControlRequest>,
-    /// Signals changes of the readable offset range. Its value may lag, so read the current offsets
-    /// from `progress` and the log instead.
+    /// Signals when the range of readable offsets changes. The offsets in this channel may be
+    /// stale, so get the current ones from `progress` and the log.
     pub(crate) watermarks: watch::Receiver<Watermarks>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) executor: Arc<dyn Executor>,
@@ -106,9 +106,10 @@ impl Partition {
     }
 
     /// Queues a validated batch with its header `info`. Batches are appended in call order. The
-    /// future resolves when the batch is committed and applied. `reservation` is the caller's
-    /// memory reservation for the batch. It is dropped at that point, even if the future was
-    /// dropped earlier.
+    /// returned future resolves when the batch is committed and applied.
+    ///
+    /// `reservation` is the caller's memory reservation for the batch. It is released when the
+    /// batch's result is known, even if the caller has dropped the future before then.
     ///
     /// # Errors
     /// Fails immediately with [`ProposeError::Overloaded`] if the queue is full or too much data is

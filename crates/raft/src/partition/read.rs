@@ -46,9 +46,10 @@ impl Partition {
     /// Reads whole batches, starting with the one that contains `from`, and verifies their
     /// checksums. Returns at least one batch if any is readable, even if it exceeds `bytes_max`.
     ///
-    /// Any replica serves the records that it knows to be committed, but only a ready leader knows
-    /// that there are no newer ones. A read from disk may return less than `bytes_max`. The caller
-    /// is responsible for throttling: see [`Partition::read_due`].
+    /// Any replica serves the records that it knows to be committed. Only a leader that is ready to
+    /// serve clients also knows that no newer records are committed. A read from disk may return
+    /// less than `bytes_max`. The caller is responsible for throttling: see
+    /// [`Partition::read_due`].
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -56,9 +57,10 @@ impl Partition {
         Ok(log::Read::copied(self.read_for(None, from, bytes_max).await?, from))
     }
 
-    /// Like [`Partition::read`], for a streaming consumer whose disk reads are slowed down while
-    /// the node serves small, latency-sensitive writes. Stores the required delay in `pause`. Pass
-    /// that to [`Partition::read_due`] to learn when the next read may start.
+    /// Like [`Partition::read`], but also sets `pause` to the delay that a streaming consumer must
+    /// observe before its next disk read. The delay slows down such consumers while the node serves
+    /// small, latency-sensitive writes. Pass `pause` to [`Partition::read_due`] to learn when the
+    /// next read may start.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -121,9 +123,11 @@ impl Partition {
     /// Returns when a consumer may read at `from`, or `None` if it may read now. Cached records are
     /// never throttled.
     ///
-    /// This enforces [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max) and, through
-    /// `pause`, [`BackgroundLimits::read_percent`](crate::BackgroundLimits::read_percent). The pause
-    /// may end earlier if the partition grows.
+    /// This enforces two limits on disk reads:
+    /// [`NodeConfig::read_rate_max`](crate::NodeConfig::read_rate_max) on their bytes, and
+    /// [`BackgroundLimits::read_percent`](crate::BackgroundLimits::read_percent) on their time.
+    /// `pause` holds the delay that the second limit requires. That delay may end early if the
+    /// partition grows.
     #[must_use]
     pub fn read_due(&self, pause: ReadPause, from: Offset) -> Option<Instant> {
         let readable = self.watermarks().readable;
@@ -154,8 +158,9 @@ impl Partition {
         let log = Arc::clone(&self.replica.log);
         let find = move || log.offset_at(at, watermarks.progress.log_start..watermarks.readable);
         let found = executor::read(&*self.executor, find).await.map_err(storage)?;
-        // `read_error` reports an offset below the log start as out of range. A search by timestamp
-        // has no offset, so pass one that is never below it.
+        // `read_error` takes the requested offset, to report it as out of range if it is below the
+        // log start offset. A search by timestamp requests no offset, so pass the highest possible
+        // one.
         found.map_err(|err| self.read_error(Offset(u64::MAX), &err))
     }
 

@@ -10,9 +10,10 @@ use super::settings::{LatestConfigs, PartitionConfig};
 use crate::replica::leadership::Role;
 
 impl Partition {
-    /// Applies retention. Every replica rolls its active segment once all records in it have
-    /// expired at the local time `here`. The leader also trims expired segments. A trim is
-    /// irreversible, so the leader checks it against the latest configuration from `latest`.
+    /// Applies retention. `here` is this node's wall-clock time. Every replica rolls its active
+    /// segment once all records in that segment have expired. The leader also advances the log
+    /// start offset past the expired segments. That is irreversible, so the leader first rechecks
+    /// its decision against the up-to-date configuration in `latest`.
     pub(crate) async fn retain(&self, latest: &LatestConfigs, here: Timestamp) {
         let (config, log) = (self.config(), &self.replica.log);
         // Mark the active segment to be rolled if it has expired. The roll happens only when the
@@ -38,8 +39,8 @@ impl Partition {
             Some(_) => latest.of(self).await.and_then(due),
             None => None,
         };
-        // If only a roll is needed, ask to advance the log start offset to 0. That deletes nothing,
-        // but appends an entry, which rolls the segment.
+        // If nothing is due for deletion but the active segment must roll, trim the log to offset
+        // 0. That deletes nothing, but it appends an entry, and the append rolls the segment.
         if let Some(to) = to.or((lacks_entry && now.is_some()).then_some(Offset::ZERO))
             && let Err(err) = self.trim(to).await
         {
@@ -49,9 +50,11 @@ impl Partition {
     }
 
     /// Returns the wall-clock time that the last [`Partition::retain`] used, or `None` on a
-    /// follower. Compaction reuses this time instead of checking the clock for a jump again. Each
-    /// such check moves the last trusted time forward, so extra checks would shorten the protection
-    /// against a clock that has jumped ahead.
+    /// follower.
+    ///
+    /// Compaction uses this time, which has already been checked for a forward clock jump. It must
+    /// not run that check again: each check advances the time that the leader trusts, so extra
+    /// checks would make the leader accept a wrong clock sooner.
     pub(crate) fn cleaned_at(&self) -> Option<Timestamp> {
         let leads = self.replica.leadership.borrow().role == Role::Leader;
         self.cleaned_at.locked().filter(|_| leads)
@@ -69,9 +72,9 @@ impl Partition {
         admitted.await.ok().flatten()
     }
 
-    /// Estimates from the log a time that a correct clock has reached or will soon reach. A new
-    /// leader compares its clock with this time to detect a forward jump. Returns zero if the log
-    /// gives no hint.
+    /// Returns a reference time, derived from the log's timestamps, for detecting a forward clock
+    /// jump. A correct clock has reached this time or soon will, so a new leader distrusts its
+    /// clock if that is far ahead. Returns zero if the log has no usable timestamp.
     fn earlier(&self) -> Timestamp {
         let (segments, config) = (self.replica.log.segments(), self.config());
         let oldest = segments.first().map_or(0, |segment| segment.append_time.0);
@@ -86,9 +89,9 @@ impl Partition {
                 let latest = segments.iter().rev().nth(1).or(segments.last());
                 latest.map_or(0, |segment| segment.append_time.0)
             }
-            // If the topic has both retention and compaction, the same clock check also expires
-            // tombstones. Use the earliest time, because deleting late is safer than deleting
-            // early.
+            // If the topic has both retention and compaction, a wrong clock could expire tombstones
+            // as well as segments. Use the oldest segment's append time, the most cautious choice,
+            // because deleting late is safer than deleting early.
             _ => oldest,
         })
     }

@@ -27,8 +27,9 @@ pub struct PartitionConfig {
     pub compaction: Option<CompactionPolicy>,
     /// Whether an ack waits for fsync.
     pub durability: Durability,
-    /// Whether no reassignment is in progress and no removed replica still has data. Tombstones are
-    /// kept until then, because a removed replica that returns may not have seen them.
+    /// Whether the partition's set of replicas is stable: no reassignment is in progress, and no
+    /// removed replica still has data. While this is false, compaction keeps tombstones, because a
+    /// removed replica could return without having seen them.
     pub is_settled: bool,
 }
 
@@ -61,13 +62,13 @@ pub trait Configs: Send + Sync + fmt::Debug + 'static {
 /// than `CLEAN_TIMEOUT`, the time that the periodic cleaning allows for each partition.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The maximum age of the metadata on which a partition may base a deletion. With a lower limit,
-/// the node must refresh its metadata more often while it cleans many partitions.
+/// How stale this node's metadata may be when a partition uses it to decide what to delete. With a
+/// lower limit, the node must refresh its metadata more often while it cleans many partitions.
 const REFRESH_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// The latest configurations, during one round of cleaning or compaction. The metadata is refreshed
-/// when the first partition is about to delete data, and again whenever it gets stale, since a
-/// round may take hours.
+/// Supplies up-to-date partition configurations during one round of retention or compaction. It
+/// first refreshes the node's metadata when a partition is about to delete data. A round may take
+/// hours, so it refreshes the metadata again whenever that is older than `REFRESH_AGE_MAX`.
 #[derive(Debug, Default)]
 pub(crate) struct LatestConfigs {
     configs: Option<Arc<dyn Configs>>,

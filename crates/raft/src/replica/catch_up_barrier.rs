@@ -18,8 +18,8 @@ use tracing::{info, warn};
 use super::{Replica, torn_tail};
 use crate::config::{Vote, position};
 
-/// How often a replica that may have lost acked entries checks whether it has them again, so that
-/// it may take part in elections.
+/// How often a replica that may have lost acked entries checks whether it has caught up and may
+/// take part in elections again.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The log positions that a replica must catch up to, because it may have lost entries that it
@@ -29,14 +29,15 @@ pub(crate) struct CatchUpBarrier(Mutex<Missing>);
 
 #[derive(Clone, Copy, Debug)]
 struct Missing {
-    /// If this node had a replica of the Raft group before: the index of the membership change that
-    /// removed it. Otherwise 0.
+    /// The index of the membership change that removed this node's earlier replica of the Raft
+    /// group, or 0 if there was no earlier replica.
     removed_at: LogIndex,
     /// The position of the last entry that this replica acked to the leader, if the disk has since
     /// lost that entry.
     lost: Option<LogPosition>,
-    /// If an incomplete write was cut from this log at startup: the position that a candidate's log
-    /// must reach to get this replica's vote. See [`torn_tail`].
+    /// The position that a candidate's log must reach to get this replica's vote. Set only if an
+    /// incomplete write was discarded from the end of this replica's log at startup. See
+    /// [`torn_tail`].
     required: Option<LogPosition>,
 }
 
@@ -71,9 +72,11 @@ impl Missing {
 }
 
 impl CatchUpBarrier {
+    /// Creates the election restrictions of a replica that is being opened.
+    ///
     /// `removed_at` is the index of the membership entry that removed an earlier replica on this
-    /// node, or 0. `torn_in` is the replica's term, if an incomplete write (a torn tail) was cut
-    /// from its log at startup.
+    /// node, or 0. If an incomplete write (a torn tail) was discarded from the log at startup,
+    /// `torn_in` holds the replica's term at that time.
     pub(crate) fn new(removed_at: LogIndex, torn_in: Option<Term>) -> Self {
         let required = torn_in.map(torn_tail::initial_requirement);
         Self(Mutex::new(Missing { removed_at, lost: None, required }))
@@ -84,21 +87,22 @@ impl CatchUpBarrier {
         self.0.locked().allows(log, log.last()).is_ok()
     }
 
-    /// Lowers the position that a candidate's log must reach to get this replica's vote. This
-    /// restriction applies after an incomplete write was discarded from the end of the log. Passing
-    /// `None` lifts it.
+    /// Relaxes the voting restriction of a replica that discarded an incomplete write: a
+    /// candidate's log now only needs to reach `position`. Passing `None` lifts the restriction.
     pub(super) fn lower_requirement(&self, position: Option<LogPosition>) {
         let mut missing = self.0.locked();
         missing.required = missing.required.min(position);
     }
 
-    /// The position that a candidate's log must reach because this replica discarded a torn tail.
-    /// `None` if there is no such restriction, or this replica's own log has reached the position.
+    /// Returns the position that a candidate's log must reach to get the vote of this replica,
+    /// which discarded an incomplete write. Returns `None` if there is no such restriction, or if
+    /// this replica's own log has reached that position.
     pub(super) fn unmet_requirement(&self, log: &Log) -> Option<LogPosition> {
         self.0.locked().required.filter(|required| log.last() < Some(*required))
     }
 
-    /// Returns the last acked entry that the disk lost, until the log has it again.
+    /// Returns the index of the last acked entry that the disk lost, or `None` if no acked entry is
+    /// currently missing from the log.
     pub(super) fn lost(&self, log: &Log) -> Option<LogIndex> {
         let lost = self.0.locked().lost?;
         (log.last() < Some(lost)).then_some(lost.index)
@@ -122,15 +126,16 @@ impl Replica {
     /// Fails if this replica must not campaign, because it may still lack entries that it once
     /// acked.
     ///
-    /// This also covers a replica that was removed and later recreated empty. A node that missed
-    /// the removal still counts it as a voter, and with its vote could become the leader without
-    /// the entries committed since.
+    /// This also fails for a replica that was removed and later recreated empty. A node that missed
+    /// the removal still counts the replica as a voter. With the empty replica's vote, that node
+    /// could become the leader although it lacks committed entries.
     pub(crate) fn may_campaign(&self) -> Result<(), String> {
         self.may_vote_for(self.log.last())
     }
 
-    /// Fails if this replica must not vote for a candidate whose log ends at `last`, because both
-    /// may lack entries that this replica once acked.
+    /// Fails if this replica must not vote for a candidate whose log ends at `last`. That is the
+    /// case if entries that this replica once acked may be missing from both its own log and the
+    /// candidate's.
     pub(super) fn may_vote_for(&self, last: Option<LogPosition>) -> Result<(), String> {
         self.barrier.0.locked().allows(&self.log, last)
     }

@@ -50,8 +50,8 @@ pub(crate) async fn propose(
         );
         return Err(Rejection { code: ErrorCode::MessageTooLarge, message }.into());
     }
-    // With a full disk, the followers still commit entries while the leader's copies pile up in
-    // memory. Bound that backlog.
+    // If the leader's disk is full, the followers can still commit entries, but the leader must
+    // keep its unwritten copies in memory. Limit how many it keeps.
     if replica.log.waits_for_space() && replica.log.unsynced() > WAITING_MAX {
         return Err(CommandError::NotLeader { hint: None });
     }

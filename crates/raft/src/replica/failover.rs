@@ -27,9 +27,10 @@ use crate::config::{TypeConfig, Vote, log_id, position};
 use crate::link::peers::Peers;
 use crate::link::wire;
 
-/// The backoff between failover pre-votes, which grows fourfold up to the maximum. Retries are
-/// needed because other voters may notice the failure later than this one: moments later after a
-/// crash, and one probe later after a restart.
+/// The initial and maximum backoff between the pre-votes of a failover. It grows fourfold with each
+/// retry. Retries are needed because other voters may notice the leader's failure later than this
+/// replica does. They notice a crash within moments, but a restart only at their next liveness
+/// probe.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -37,14 +38,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// over.
 const FAILOVER_MAX: Duration = Duration::from_secs(15);
 
-/// How long a candidate that got our vote has to announce that it won. If this is too short, new
-/// leaders are deposed when many elections run at once. If it is too long, a failed election is
-/// retried late.
+/// After voting for a candidate, how long this replica waits to hear that the candidate has won
+/// before it may campaign itself. If this is too short, new leaders are deposed when many elections
+/// run at once. If it is too long, a failed election is retried late.
 const WINNER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A leader that is silent for this long counts as lost even if its node is alive. Either it has
-/// stopped leading, or this replica has not heard from it since opening. Heartbeats come every 500
-/// ms by default.
+/// A leader that is silent for this long counts as lost, even if its node is alive. This covers a
+/// leader that has stopped leading, and a leader that this replica has not heard from since the
+/// replica was opened. A healthy leader sends a heartbeat every 500 ms by default.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// How long a voter may take to respond to a failover pre-vote.
@@ -72,7 +73,8 @@ pub(super) struct Failover {
 struct Election {
     /// The number of this replica's votes that are still being written to disk.
     open: usize,
-    /// When the last vote was cast, and the deadline for the winner to announce itself.
+    /// When this replica last voted, and the deadline by which the winner of that election must
+    /// announce itself.
     cast: Option<(Instant, Instant)>,
 }
 
@@ -85,8 +87,8 @@ pub(super) struct Voting {
 impl Voting {
     /// Records that the vote is durable, so its candidate may win at any moment.
     pub(super) fn cast(self) {
-        // Allow more time on slow disks: before the winner can announce itself, it must write to
-        // disk twice, first its own vote and then the fact that it won.
+        // If saving our vote was slow, give the candidate more time to announce that it won. It
+        // must first write to its own disk twice: its vote for itself, and then its victory.
         let wait_max = WINNER_TIMEOUT.max(self.began.elapsed() * 3);
         let now = Instant::now();
         self.failover.election.locked().cast = Some((now, now + wait_max));
@@ -126,9 +128,9 @@ impl Failover {
         self.resigned.fetch_max(term.0, Ordering::Relaxed);
     }
 
-    /// Whether this replica began a leadership transfer in `term`. It then rejects writes even if
-    /// the transfer request was lost, so it must stop sending heartbeats to let the followers
-    /// replace it.
+    /// Whether this replica, as the leader, began a leadership transfer in `term`. Such a leader
+    /// rejects writes even if the target never got the transfer request. It must therefore stop
+    /// sending heartbeats, so that its followers replace it.
     pub(super) fn has_resigned(&self, term: Term) -> bool {
         self.resigned.load(Ordering::Relaxed) >= term.0
     }
@@ -150,9 +152,10 @@ impl Failover {
 }
 
 impl Replica {
-    /// Whether this replica knows of no working leader, when the node `asker` requests its vote.
-    /// `asker` doesn't count as the leader, because a leader would not campaign. Neither does this
-    /// node if it only led before a restart.
+    /// Whether this replica knows of no working leader. `asker` is the node that requests its vote.
+    /// If the last known leader is `asker`, it no longer leads, because a leader would not
+    /// campaign. If the last known leader is this node, it counts only if it still has the leader
+    /// role, which a restart ends.
     fn lacks_leader(&self, asker: NodeId) -> bool {
         let now = *self.leadership.borrow();
         let other = now.leader.filter(|leader| *leader != asker && *leader != self.me);
@@ -237,17 +240,18 @@ impl Replica {
 
     /// Campaigns if a quorum grants the failover pre-vote. Returns whether it was granted.
     async fn campaign_if_supported(&self) -> Result<bool, String> {
-        // Read our current term and vote first. If a leader is elected during the pre-vote, they
-        // change, and `campaign_if_vote` then fails instead of deposing that leader.
+        // Read our term and vote before the pre-vote. If another leader is elected in the meantime,
+        // our term and vote change. `campaign_if_vote` then fails instead of deposing that leader.
         let vote = self.current_vote().await?;
         if !self.is_supported(vote).await {
             return Ok(false);
         }
         match self.campaign_if_vote(vote).await {
             Ok(()) => info!(group = %self.group, "campaigning to replace a failed leader"),
-            // We campaign by simulating a leadership transfer from the old leader. openraft rejects
-            // that if the old leader was this node before a restart. There is no lease to override
-            // in that case, so a normal election works.
+            // We campaign by simulating a leadership transfer from the old leader, which overrides
+            // that leader's lease. openraft rejects such a transfer if this node itself was the
+            // leader before it restarted. But then there is no lease to override, so start a normal
+            // election.
             Err(_) if self.current_vote().await == Ok(vote) => {
                 drop(self.raft.trigger().elect(true).await);
             }

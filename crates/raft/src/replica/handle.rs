@@ -20,9 +20,9 @@ macro_rules! replica_methods {
             Ok(self.replica.transfer(to).await?)
         }
 
-        /// Makes one membership change towards `target`, which the caller must have read after this
-        /// node was elected in `term`. Leader only. If cancelled, the next call finishes the
-        /// change.
+        /// Makes one membership change towards `target`. Leader only. `term` is the term in which
+        /// this node was elected, and the caller must have read `target` after that election. If
+        /// this call is cancelled, the next call finishes the change.
         ///
         /// # Errors
         /// See [`MemberError`](crate::MemberError).

@@ -68,24 +68,25 @@ impl RequestHandler for Replica {
         &self,
         request: VoteRequest<TypeConfig>,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
-        // Read our role first and our last entry second. In the other order, we could report that
-        // we lead, together with a stale last entry from before we became the leader.
+        // Read our role before our last log position. Otherwise, if we became the leader between
+        // the two reads, we would report an outdated position as the end of the leader's log.
         let now = *self.leadership.borrow();
         let (last, supports) = (self.log.last().map(log_id), self.supports(&request));
         if request.leadership_transfer {
-            // This is a failover pre-vote from `Replica::fail_over`. Respond without openraft,
-            // which may be blocked on the disk. Also say whether we are the leader, because a
-            // replica that discarded an incomplete write uses this request to learn the leader's
-            // last entry.
+            // This pre-vote is part of a failover (`Replica::fail_over`). Respond without involving
+            // openraft, which may be blocked on the disk. The response also says whether we are the
+            // leader. A replica that discarded an incomplete write needs that, because it sends the
+            // same request to find out where the leader's log ends.
             let leads =
                 (now.role == Role::Leader).then(|| Vote::new_committed(now.term.0, self.me));
             let response = VoteResponse::new(leads.unwrap_or(request.vote), last, supports);
             return Box::pin(std::future::ready(Ok(response)));
         }
         let allowed = self.may_vote_for(request.last_log_id.as_ref().map(position));
-        // A quiesced (idle) replica gets no regular heartbeats, so openraft would grant the
-        // pre-vote even though the leader is healthy. Reject it ourselves. The leader resumes its
-        // heartbeats when it sees that the candidate is awake.
+        // An idle (quiesced) replica gets no regular heartbeats, so openraft would assume that the
+        // leader is gone and grant the pre-vote. If the leader is in fact healthy, we reject the
+        // pre-vote ourselves. The leader resumes its heartbeats once it sees that the candidate is
+        // no longer idle.
         let has_leader = self.quiescence.has_leader();
         if supports || !has_leader {
             self.quiescence.wake();

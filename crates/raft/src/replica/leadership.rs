@@ -55,12 +55,13 @@ const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How often a leader checks that a quorum has responded to it recently.
 const QUORUM_CHECK: Duration = Duration::from_millis(250);
 
-/// How often a newly elected leader checks whether it can serve clients yet. If it still cannot
-/// after `QUORUM_SILENCE_MAX`, it checks only every `QUORUM_CHECK`.
+/// How often a newly elected leader checks whether it can serve clients yet. If it is still not
+/// ready after `QUORUM_SILENCE_MAX`, the interval grows to `QUORUM_CHECK`.
 const READY_CHECK: Duration = Duration::from_millis(10);
 
-/// Publishes leadership changes until openraft stops. If it failed while this replica was the
-/// leader, returns the other voters, most up-to-date first, so that one can be asked to take over.
+/// Publishes leadership changes until openraft stops. If openraft failed while this replica was the
+/// leader, returns the other voters so that one of them can be asked to take over. The most
+/// up-to-date voter comes first.
 pub(crate) async fn track_leadership(
     log: Weak<Log>,
     group: RaftGroupId,
@@ -72,8 +73,9 @@ pub(crate) async fn track_leadership(
     let (me, mut server) = (*raft.node_id(), raft.server_metrics());
     let mut quiescence_changes = quiescence.changes();
     let mut since = Instant::now();
-    // A follower pauses its election timer while it hears from its leader. Check for silence twice
-    // per election timeout, so that the timer resumes before an election is due.
+    // A follower pauses its election timer while it hears from its leader. Check twice per election
+    // timeout whether the leader has gone silent, so that the timer resumes in time to start an
+    // election.
     let check_every = Duration::from_millis(raft.config().election_timeout_min) / 2;
     loop {
         let now = observe(&raft, &latest(&server, Clone::clone), &progress, &quiescence, me);
@@ -110,9 +112,9 @@ pub(crate) async fn track_leadership(
             // Watch the applied state, because a new leader can serve clients only after it has
             // applied an entry of its own term.
             changed = progress.changed(), if leads && !now.ready => if changed.is_err() { break },
-            // Poll, because openraft sends no notification when a quorum acks. A quiesced (idle)
-            // leader needn't poll: it is woken if its followers stop responding to the node's
-            // coalesced heartbeats.
+            // A leader must check periodically that a quorum still responds, because openraft
+            // doesn't notify us of acks. An idle (quiesced) leader skips this check: its node wakes
+            // it if the followers stop responding to the node's own heartbeats.
             () = sleep(if now.ready || since.elapsed() > QUORUM_SILENCE_MAX { QUORUM_CHECK } else { READY_CHECK }),
                 if leads && quiescence.is_awake() => {}
             () = sleep(check_every), if quiescence.timers_paused() => quiescence.check_leader_contact(),
@@ -122,8 +124,8 @@ pub(crate) async fn track_leadership(
     }
     let was_leader = sender.borrow().role == Role::Leader;
     sender.send_modify(|now| *now = Leadership { term: now.term, ..Leadership::default() });
-    // Leave the quiesced state, so that the node's heartbeats for idle Raft groups no longer report
-    // this stopped replica as healthy.
+    // This replica has stopped. Mark it as no longer idle, or the heartbeats that the node
+    // exchanges for its idle Raft groups would keep reporting it as healthy.
     quiescence.wake();
     // Wait for openraft to close its metrics channel. Only then can we read why it stopped.
     while server.changed().await.is_ok() {}

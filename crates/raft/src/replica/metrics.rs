@@ -1,5 +1,5 @@
-//! Reads openraft's metrics without holding on to them. A borrow holds the lock that openraft needs
-//! to update its metrics, so the Raft group would stall for as long as the borrow lives.
+//! Reads openraft's metrics without keeping them borrowed. Borrowing the metrics takes a lock that
+//! openraft needs to update them, so the Raft group stalls for as long as the borrow lasts.
 
 use openraft::async_runtime::watch::{Watch, WatchReceiver};
 use openraft::{OptionalSend, OptionalSync};

@@ -71,8 +71,8 @@ pub(crate) struct Replica {
     pub(crate) me: NodeId,
     pub(crate) raft: Raft<TypeConfig, Applier>,
     pub(crate) log: Arc<Log>,
-    /// If this replica may have lost entries that it acked, restricts its voting and campaigning
-    /// until its log has them again.
+    /// Restricts voting and campaigning while this replica may be missing entries that it once
+    /// acked.
     barrier: Arc<CatchUpBarrier>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// Whether the replica is quiesced (idle, with its heartbeats and timers stopped).
@@ -122,8 +122,9 @@ impl Replica {
             track_leadership(Arc::downgrade(&log), group, raft.clone(), progress, tracked, sender);
         let (failover, closing) = (Arc::new(Failover::new(Arc::clone(&peers))), Arc::new(closing));
         tokio::spawn(async move {
-            // If openraft fails while this replica leads, ask another voter to take over. The node
-            // still responds to liveness probes, so the peers would not start a failover.
+            // If openraft fails while this replica leads, ask another voter to take over. The other
+            // voters would not start a failover by themselves, because this node still responds to
+            // their liveness probes.
             ask_successor(group, following.await, &peers).await;
         });
         let (is_caught_up, barrier) = (barrier.may_campaign(&log), Arc::new(barrier));

@@ -26,8 +26,9 @@ use crate::link::wire;
 /// to reconnect to that voter.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Lets concurrent reads share the heartbeat rounds that confirm leadership. One round runs at a
-/// time, and serves all callers that arrived before it began.
+/// Lets concurrent reads share the work of confirming leadership, which takes one round of
+/// heartbeats to the voters. Only one round runs at a time, and its result applies to every read
+/// that arrived before the round began.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     begun: AtomicU64,
@@ -101,8 +102,8 @@ impl Replica {
     async fn confirm_with_quorum(&self) -> Result<bool, String> {
         let vote = self.current_vote().await?;
         let leads = vote.is_committed() && vote.leader_id.voted_for == self.me;
-        // The confirmation request acts as a heartbeat. A leader that has begun a leadership
-        // transfer must not send it, or its followers would not replace it.
+        // Don't ask for confirmation once this leader has begun a leadership transfer. The request
+        // would act as a heartbeat, and so keep the followers from replacing this leader.
         if !leads || self.failover.has_resigned(Term(vote.leader_id.term)) {
             return Ok(false);
         }

@@ -28,8 +28,8 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberStep {
-    /// The Raft group has exactly the target membership. A quorum confirmed this leader after the
-    /// call began and before the membership was read.
+    /// The Raft group has exactly the target membership. This result is not stale: during the call,
+    /// a quorum confirmed this leader before the leader read the membership.
     There {
         /// The position of the membership entry, which is committed.
         at: LogPosition,
@@ -95,8 +95,9 @@ impl Next {
 }
 
 impl Replica {
-    /// Makes one membership change towards `target`, which the caller must have read after this
-    /// node was elected in `term`. Leader only. If cancelled, the next call finishes the change.
+    /// Makes one membership change towards `target`. Leader only. `term` is the term in which this
+    /// node was elected, and the caller must have read `target` after that election. If this call
+    /// is cancelled, the next call finishes the change.
     pub(crate) async fn step_towards(
         &self,
         term: Term,
@@ -120,8 +121,9 @@ impl Replica {
             known.and_then(|(_, at)| at.as_ref()).map(|at| LogIndex(at.index))
         };
         let lag = |node: &NodeId| last.saturating_sub(matched(node).map_or(0, |at| at.0));
-        // A learner must have the entry that added it. It then has everything that an earlier,
-        // deleted replica on the same node had acked, so its vote is safe to count.
+        // Promote a learner only once it has the membership entry that added it. Its node may have
+        // had an earlier replica that acked entries and was then deleted. A learner with the
+        // membership entry has all of those entries again, so its vote is safe to count.
         let has_membership =
             |node: &NodeId| matched(node).is_some_and(|matched| matched >= at.index);
         let live = |node: &NodeId| self.failover.peers.live().contains(node);
@@ -199,8 +201,8 @@ fn next(
     if !behind.is_empty() {
         return Next::Wait(behind);
     }
-    // Once the change is proposed, every commit needs a majority of the new voters, including a
-    // commit that would undo it. So that majority must be alive.
+    // Wait until a majority of the new voters is alive. Once the change is proposed, nothing can
+    // commit without that majority, not even an entry that would undo the change.
     let can_decide = |voters: &BTreeSet<NodeId>| {
         voters.iter().filter(|node| live(node)).count() * 2 > voters.len()
     };
@@ -210,8 +212,9 @@ fn next(
     if target.contains(&me) {
         return Next::Vote(target.clone());
     }
-    // This leader is not in the target, so it must transfer leadership. Pick the target voter with
-    // the least lag, since a live node's replica may be offline and never catch up.
+    // This leader is not in the target membership, so it must transfer leadership to a voter that
+    // is. Pick the voter with the least lag, because a live node may still have an offline replica
+    // that never catches up.
     match voters.intersection(target).filter(|node| live(node)).min_by_key(|node| lag(node)) {
         Some(successor) => Next::HandOver(*successor),
         // No live current voter is in the target. Add the new voters to the old ones first, then

@@ -42,13 +42,14 @@ const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// How long a replica that discarded an incomplete write may block an election while it waits for
-/// unreachable voters. The unit is the maximum election timeout, which gives 36 s by default. That
-/// allows for a broker restart, and still recovers from a permanent loss within a minute.
+/// unreachable voters. The value is a multiple of the maximum election timeout, and comes to 36 s
+/// by default. That is long enough for a broker to restart. If the broker is gone for good, the
+/// Raft group still recovers within a minute.
 const WAIT_ELECTION_TIMEOUTS: u32 = 8;
 
-/// Returns the start of the term after `term`. A replica that discarded an incomplete write in
-/// `term` votes only for logs that reach this position, until the other voters have reported their
-/// logs.
+/// Returns the position that a candidate's log must reach to get the vote of a replica that
+/// discarded an incomplete write in `term`. This position is the start of the next term. It may be
+/// lowered once the other voters have reported where their logs end.
 pub(crate) const fn initial_requirement(term: Term) -> LogPosition {
     LogPosition { term: Term(term.0 + 1), index: LogIndex::ZERO }
 }
@@ -62,9 +63,9 @@ struct Report {
 }
 
 impl Replica {
-    /// Polls the other voters until this replica's log provably has every committed entry that the
-    /// torn tail may have held, or the wait times out. Then removes the marker file that records
-    /// the torn tail.
+    /// Verifies that discarding an incomplete write (a torn tail) lost no committed entry. Polls
+    /// the other voters until this replica's log is known to have every such entry, or the wait
+    /// times out. Then removes the marker file that records the discarded write.
     pub(crate) async fn verify_torn_tail(self, term: Term, executor: Arc<dyn Executor>) {
         let mut closing = self.closing.subscribe();
         let verified = tokio::select! {
@@ -139,9 +140,9 @@ impl Replica {
         configs.await.ok()
     }
 
-    /// Asks each voter for its last entry, and whether it is the leader. The request is a failover
-    /// pre-vote, because that changes nothing on the voter and every Tidelog version responds to it
-    /// with its last entry.
+    /// Asks each voter for the position of its last entry, and whether it is the leader. We send a
+    /// failover pre-vote for this purpose. Such a request changes nothing on the voter, and every
+    /// Tidelog version includes its last position in the response.
     async fn poll_voters(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Report> {
         let mut request = VoteRequest::new(Vote::new(0, self.me), None);
         request.leadership_transfer = true;
@@ -155,9 +156,10 @@ impl Replica {
     }
 }
 
-/// Returns the lowest position at which a log is sure to hold every entry that this replica helped
-/// to commit up to `term`, judging by the other voters' `reports`. Returns `None` if the reports
-/// don't show that yet, and `Some(None)` if even an empty log is enough.
+/// Returns how far a log must reach to be sure to hold every entry that this replica helped to
+/// commit in `term` or earlier. The result is the lowest such position that the other voters'
+/// `reports` prove. It is `None` if the reports prove none yet, and `Some(None)` if even an empty
+/// log is enough.
 fn sufficient_position(
     term: Term,
     others: &BTreeSet<NodeId>,

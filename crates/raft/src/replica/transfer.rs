@@ -81,14 +81,14 @@ impl Replica {
         if self.led_by_another(before.term).await {
             return Ok(());
         }
-        // If our disk hangs, don't wait any longer: we cannot save our vote for the new leader, so
-        // we would never see it take over. Should the target not campaign, the followers will
-        // notice that our heartbeats have stopped and elect a leader themselves.
+        // If our disk hangs, stop waiting for the target to take over. We would never see that
+        // happen, because we cannot save our vote for the target. If the target doesn't campaign,
+        // the followers will notice that our heartbeats have stopped and elect a leader themselves.
         if *self.space.borrow() == DiskSpace::Hangs {
             return Ok(());
         }
-        // openraft never times out a transfer, and rejects writes until it completes. Ask any other
-        // voter to take over.
+        // The target has not taken over in time. openraft never times out a transfer and would
+        // reject writes forever, so ask any other voter to take over.
         for &voter in &status.voters {
             if voter != self.me
                 && can_lead(voter)

@@ -32,9 +32,10 @@ impl Replica {
         })
     }
 
-    /// Makes this replica the only member of its Raft group, and waits until it leads. It appends
-    /// and commits the new membership entry at position `at`, directly after its last entry `last`,
-    /// by passing openraft an append request that appears to come from `leader`.
+    /// Makes this replica the only member of its Raft group, and waits until it is the leader. To
+    /// do so, it hands openraft a simulated append request from the lost node `leader`. The request
+    /// appends and commits the new membership entry at position `at`, directly after `last`, the
+    /// log's last entry.
     pub(crate) fn recover_alone(
         &self,
         leader: NodeId,

@@ -25,9 +25,9 @@ use crate::config::{
     Entry, LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id, position,
 };
 
-/// How long to wait for the scrubber to discard a corrupt checkpoint or quarantine the replica. The
-/// wait is bounded because the metadata replica and a partition's only replica are never
-/// quarantined.
+/// How long to wait, after finding a corrupt checkpoint, for the background repair task to discard
+/// the checkpoint or take the replica offline. The wait needs a limit because some replicas are
+/// never taken offline: the metadata replica, and a partition's only replica.
 const CHECKPOINT_REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A deterministic state machine that the applier drives.
@@ -61,12 +61,12 @@ pub(crate) struct Applier {
     store: LogStore,
     pub(crate) machine: Box<dyn Machine>,
     pub(crate) applied: Option<LogPosition>,
-    /// The next offset, checksum and other derived state of the log as of the entry `applied`. A
-    /// checkpoint stores it.
+    /// The log's next offset, running checksum and similar values, as they were just after the last
+    /// applied entry. Each checkpoint stores these values.
     frontier: LogTail,
     membership: StoredMembership,
-    /// The last snapshot that was built or installed, which openraft expects to get back. Each
-    /// snapshot [`Builder`] updates it too.
+    /// The last snapshot that was built or installed. We keep it because openraft asks for it
+    /// later. It is shared with each [`Builder`], which stores its new snapshot here.
     snapshot: Arc<Mutex<Option<Current>>>,
 }
 
@@ -75,8 +75,8 @@ pub(crate) struct Applier {
 enum Current {
     /// The snapshot is the checkpoint file of the segment that starts at this index.
     Segment(LogIndex),
-    /// The snapshot came from the leader and is held in memory. No local segment starts at this
-    /// snapshot, because our log already had the snapshot's last entry and was therefore kept.
+    /// The snapshot came from the leader and is held in memory. It has no checkpoint file, because
+    /// our log already had the snapshot's last entry, so no new segment was started for it.
     Installed(Checkpoint),
 }
 
@@ -151,9 +151,10 @@ impl Applier {
     fn snapshot_index(&self) -> Option<LogIndex> {
         let retained = self.machine.retained_from().filter(|_| !canary!(PurgeTakesRetained));
         let keep_from = retained.unwrap_or(Offset(u64::MAX));
-        // `started` means that a segment has a checkpoint, or begins at index 0 and needs none. The
-        // segment at index 0 must remain a candidate, or we would pick a later segment and delete
-        // records that are still within retention.
+        // Find the newest segment that starts at or before `keep_from` and has `started` set. That
+        // flag means that the segment has a checkpoint, or begins at index 0 and so needs none. If
+        // the segment at index 0 were skipped, we could pick a later segment and delete records
+        // that are still within retention.
         let segments = self.log.segments();
         let mut needed = segments.iter().rev().filter(|segment| segment.base_offset <= keep_from);
         let oldest = needed.find(|segment| segment.started)?;
@@ -192,8 +193,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
         failpoint!("replica", "apply", Before);
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
-            // Turn a panic into an error, which stops openraft. Otherwise it would keep leading but
-            // never apply again.
+            // If applying the entry panics, return an error, which stops openraft. Otherwise this
+            // replica could remain the leader but never apply another entry.
             let apply = std::panic::AssertUnwindSafe(|| self.apply_entry(&entry));
             let outcome = std::panic::catch_unwind(apply).map_err(|_| {
                 io::Error::other(format!(
@@ -222,8 +223,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
         Builder { start: Some(start), snapshot: Arc::clone(&self.snapshot) }
     }
 
-    /// Returns `None` if the checkpoint cannot be read right now. The next cleaning round tries
-    /// again, and by then the scrubber has discarded a corrupt checkpoint.
+    /// Reads the checkpoint that becomes the next snapshot. Returns `None` if it cannot be read
+    /// right now. The next periodic log cleaning tries again. If the checkpoint is corrupt, the
+    /// background repair task will have discarded it by then.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         if force {
             return Some(self.get_snapshot_builder().await);
@@ -286,9 +288,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 }
 
-/// Reads the checkpoint at `wanted`, or the oldest one if that was purged. If the checkpoint is
-/// corrupt, waits for the scrubber to discard it or quarantine the replica, because returning an
-/// error would stop openraft.
+/// Reads the checkpoint at `wanted`, or the oldest checkpoint if the wanted one was deleted.
+/// Returning an error would stop openraft. So if the checkpoint is corrupt, this waits for the
+/// background repair task to discard it or take the replica offline.
 async fn retained_start(
     store: &LogStore,
     wanted: Option<LogIndex>,
@@ -312,8 +314,8 @@ fn find_start(log: &Log, wanted: Option<LogIndex>) -> Result<Option<Checkpoint>,
     }
 }
 
-/// openraft's snapshot builder. It only hands over a checkpoint that was read in advance, because a
-/// read error while building the snapshot would stop openraft.
+/// openraft's snapshot builder. It does no I/O, and only returns a checkpoint that was read in
+/// advance, because a read error inside the builder would stop openraft.
 pub(crate) struct Builder {
     /// The result of reading the checkpoint. The first call to `build_snapshot` takes it, leaving
     /// `None`.

@@ -122,8 +122,8 @@ impl LogStore {
         read.await?.map_err(|err| self.storage_error(err))?
     }
 
-    /// Converts a log error for openraft. openraft keeps only the error's message, so if the error
-    /// is corruption, we also record that in `damage`.
+    /// Converts a log error to an I/O error for openraft. If the error reports corruption, it is
+    /// also saved in `damage`, because openraft keeps only an error's message and not its kind.
     fn storage_error(&self, err: log::Error) -> io::Error {
         if err.is_damage() {
             // Keep only the first corruption.
@@ -137,8 +137,9 @@ impl LogStore {
         if let Some(entries) = self.log.in_memory(range.clone(), REPLICATION_BYTES_MAX) {
             return entries.into_iter().map(entry::from_log).collect();
         }
-        // Wait for a repair if the entries are corrupt. That stalls only one follower, whereas an
-        // error would stop the leader, which may be the only replica with the whole log.
+        // If the entries are corrupt, wait for them to be repaired. Waiting stalls only the
+        // follower that needs them. Returning an error would stop the leader, which may be the only
+        // replica with the whole log.
         let load = move |log: &Log| log.load(range.clone(), REPLICATION_BYTES_MAX);
         let entries =
             self.read(Duration::MAX, load).await?.map_err(|err| self.storage_error(err))?;
@@ -243,23 +244,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Returns the saved commit position, clamped to the log. Followers can commit an entry before
-    /// this replica's fsync, so after a crash the saved position may be past the log's end, which
-    /// openraft rejects.
+    /// Returns the saved commit position, but never a position past the end of the log, which
+    /// openraft would reject. The saved position can be past the end after a crash, because the
+    /// followers can commit an entry before this replica has synced it.
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let saved = self.votes.get(self.group).and_then(|record| record.commit);
         let start = self.log.newest_checkpoint_position();
         let last = self.log.log_tail().last;
-        // `start` is committed too, because a checkpoint covers only applied entries. It is the
-        // fallback if the saved commit position cannot be used.
+        // If the saved commit position cannot be used, fall back to `start`, the position of the
+        // newest checkpoint. A checkpoint covers only applied entries, so `start` is committed.
         if canary!(SavedCommitTrusted) {
             return Ok(saved.max(start).map(log_id));
         }
         let (Some(last), Some(saved)) = (last, saved.filter(|saved| Some(*saved) > start)) else {
             return Ok(start.map(log_id));
         };
-        // If the log ends before the saved commit position but in the same term, its last entry
-        // precedes a committed entry, so it is committed too.
+        // The log may end before the saved commit position. If its last entry is from the same term
+        // as that position, the entry precedes a committed entry and so is committed too.
         let commit = if saved.term == last.term { saved.min(last) } else { saved };
         let log = Arc::clone(&self.log);
         let at = executor::run(&*self.executor, move || log.position_of(commit.index))

@@ -26,15 +26,17 @@ const EXPECTED_FOR: Duration = Duration::from_secs(1);
 /// entries are read whole. Larger reads delay fsyncs.
 const READ_BYTES_MAX: usize = 512 * 1024;
 
-/// The longest pause between two throttled reads. With a lower limit, it takes fewer concurrent
-/// readers to saturate the disk. With a higher one, a consumer that lags slightly waits longer
-/// behind consumers that replay the log.
+/// The longest pause between two throttled reads by one consumer. With a lower limit, fewer
+/// concurrent consumers are enough to saturate the disk. With a higher limit, consumers that replay
+/// the whole log can delay a slightly lagging consumer for longer.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// The maximum number of pauses that a throttled consumer may skip in a row. So that it can catch
-/// up, it earns one skip each time the partition grows by half the size of its last read. With a
-/// lower limit, a partition that grows in bursts outruns the consumer. With a higher one, a
-/// consumer that was idle can saturate the disk for a long time.
+/// The maximum number of pauses between reads that a throttled consumer may skip in a row.
+///
+/// Skipping pauses lets a consumer catch up with the producers. It may skip one pause each time the
+/// partition grows by half as many records as its last read returned. With a lower limit, the
+/// consumer falls behind a partition that grows in bursts. With a higher limit, a consumer that was
+/// idle can saturate the disk for a long time.
 const FREED_READS_MAX: u64 = 32;
 
 /// Limits on a node's background work while it also serves small, latency-sensitive writes.
@@ -62,9 +64,9 @@ pub(crate) struct BackgroundThrottle {
     /// The last two partitions that had a foreground write, newest first, with the time of the
     /// write.
     foreground: Mutex<[Option<(RaftGroupId, Instant)>; 2]>,
-    /// A token bucket that limits the time spent on consumers' disk reads. It refills at
-    /// `read_percent` tokens per second, and each second of reading costs `100 - read_percent`
-    /// tokens. `None` if reads are not limited.
+    /// A token bucket that limits consumers' disk reads to `read_percent` percent of the time, or
+    /// `None` if they are not limited. It gains `read_percent` tokens per second, and each second
+    /// of reading costs `100 - read_percent` tokens.
     read_time: Option<Throttle>,
 }
 
@@ -101,8 +103,8 @@ impl BackgroundThrottle {
     }
 
     /// Sets the pause that `reader` must observe before its next disk read, based on how long
-    /// `read` took. Pausing after a read instead of before it means that the read's cost is known,
-    /// a waiting reader holds no resources, and a reader that gives up has used none.
+    /// `read` took. Charging for a read afterwards has three benefits. The read's cost is known, a
+    /// waiting reader holds no resources, and a reader that gives up while waiting has used none.
     pub(crate) fn charge(&self, reader: &mut ReadPause, read: FileRead) {
         let FileRead { began, took, from, next, readable } = read;
         // Don't throttle a reader that has caught up with the end of the partition.
@@ -113,9 +115,9 @@ impl BackgroundThrottle {
         let half = (next.0 - from.0).div_ceil(2);
         let earliest = readable.0.saturating_sub(FREED_READS_MAX * half);
         let since = reader.0.map_or(readable.0, |last| last.grown_to.0.clamp(earliest, readable.0));
-        // If this read began before the previous pause ended, it was allowed because the partition
-        // had grown, and it only keeps up with the producers. Don't count it against the read time
-        // that all consumers share.
+        // A reader may start before its pause ends if the partition has grown enough. Such a read
+        // only keeps up with the producers, so don't count it against the disk time that all
+        // consumers share.
         let running = reader.0.map(|last| last.until).filter(|until| *until > began);
         let until = running.unwrap_or_else(|| {
             let tokens = took.as_secs_f64() * f64::from(100 - self.limits.read_percent.max(1));
@@ -159,14 +161,15 @@ pub struct ReadPause(Option<Pause>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pause {
     until: Instant,
-    /// The pause ends early when the partition reaches this offset, that is, once it has grown by
-    /// half as many records as were just read. A lagging reader can therefore always read twice as
-    /// fast as producers write.
+    /// The pause ends early when the partition grows to this offset. That takes half as many new
+    /// records as the last read returned, so a lagging reader can always read twice as fast as
+    /// producers write.
     grown_to: Offset,
 }
 
 impl ReadPause {
-    /// Returns the end of the pause, or `None` if it is over, given the partition's `readable` end.
+    /// Returns when the pause ends, or `None` if it is over. `readable` is the partition's current
+    /// end offset, since a pause ends early when the partition grows.
     pub(crate) fn until(self, readable: Offset) -> Option<Instant> {
         let Pause { until, grown_to } = self.0?;
         (readable < grown_to && Instant::now() < until).then_some(until)

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Throttle;
 
-/// While replication to a learner waits for the rate limit, how often it checks whether the learner
-/// has been promoted to a voter, which ends the wait.
+/// How often a leader checks whether a throttled learner has been promoted to a voter. A promotion
+/// ends the leader's wait for the rate limit.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Limits the rate at which this node replicates to learners.
@@ -23,9 +23,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct LearnerThrottle {
     /// `None` if the rate is unlimited.
     throttle: Option<Throttle>,
-    /// The throttled learners of each Raft group that this node leads, and the term in which they
-    /// were set. An entry from an earlier term is ignored, since another leader may have promoted
-    /// them.
+    /// For each Raft group that this node leads, its throttled learners and the term in which they
+    /// were registered. Learners from an earlier term are ignored, since another leader may have
+    /// promoted them.
     learning: Mutex<BTreeMap<RaftGroupId, (Term, BTreeSet<NodeId>)>>,
 }
 

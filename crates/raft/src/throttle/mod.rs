@@ -31,16 +31,15 @@ impl Throttle {
         Some(Self { rate: NonZeroU64::new(rate)?, free_at: Mutex::new(Instant::now()) })
     }
 
-    /// Returns the time at which the rate limit has covered all bytes charged so far, so that more
-    /// work may start.
+    /// Returns the earliest time at which more work may start without exceeding the rate.
     #[must_use]
     pub fn free_at(&self) -> Instant {
         *self.free_at.locked()
     }
 
-    /// Charges `bytes` against the rate limit, starting at `at` or after all earlier charges,
-    /// whichever is later. Returns the time until which the caller must wait to stay within the
-    /// rate.
+    /// Counts `bytes` against the rate limit, and returns the time until which the caller must wait
+    /// to stay within the rate. The wait for these bytes starts at `at`, or when the wait for all
+    /// earlier bytes ends, whichever is later.
     pub fn take(&self, bytes: usize, at: Instant) -> Instant {
         self.charge(bytes as f64, at, None)
     }
@@ -50,8 +49,8 @@ impl Throttle {
         sleep_until(self.charge(bytes as f64, Instant::now(), None)).await;
     }
 
-    /// Like [`Self::take`], but never returns a time after `latest`. Any charge beyond that time is
-    /// dropped.
+    /// Like [`Self::take`], but caps the wait at the time `latest`. The part of the wait that is
+    /// cut off is not passed on to later callers.
     fn charge(&self, tokens: f64, at: Instant, latest: Option<Instant>) -> Instant {
         let cost = Duration::from_secs_f64(tokens / self.rate.get() as f64);
         let mut free_at = self.free_at.locked();

@@ -7,15 +7,16 @@ use tokio::time::Instant;
 
 use super::Throttle;
 
-/// The bytes allowed per second are split into at least this many disk reads. With fewer, each read
-/// is larger and delays fsyncs for longer. With more, the pauses between reads are too short for
-/// the timers to measure.
+/// Limits the size of a consumer's disk read to the allowed bytes per second divided by this
+/// number. With a lower number, each read is larger and delays fsyncs for longer. With a higher
+/// number, the pauses between reads are too short for the timers to measure.
 const READS_A_SECOND: u64 = 100;
 
 /// One partition's share of the node's rate limit for consumer reads from disk.
 ///
-/// A read is charged afterwards, by delaying the partition's next read. That way the cost is known,
-/// a waiting reader holds no resources, and a reader that gives up has used none.
+/// A read is charged after it completes, by delaying the partition's next read. That way the read's
+/// cost is known, a waiting reader holds no resources, and a reader that gives up while waiting has
+/// used none.
 #[derive(Debug)]
 pub(crate) struct ReadShare {
     all: Arc<Throttle>,

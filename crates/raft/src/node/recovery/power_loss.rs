@@ -33,8 +33,8 @@ const SEARCH_BYTES: usize = 1024 * 1024;
 /// The file that stores the operating system's boot id from the node's last run.
 const BOOT_FILE: &str = "node.boot";
 
-/// The value that replaces the boot id in its file after a clean shutdown in which all logs were
-/// synced.
+/// The value that `BOOT_FILE` holds instead of a boot id after a clean shutdown in which all logs
+/// were synced.
 const STOPPED: &[u8] = b"stopped";
 
 /// The open logs of replicas that are offline while they catch up. Peers may query and read them.
@@ -49,8 +49,9 @@ impl CatchUpLogs {
 
 impl Node {
     /// Detects a possible power loss: the node's last run ended without a clean shutdown, and the
-    /// machine has rebooted since. If so, marks the logs that ack before fsync, so that they must
-    /// catch up before they open. Call this before opening any Raft group.
+    /// machine has rebooted since. In that case, logs that ack writes before fsync may have lost
+    /// entries. This marks those logs, so that their replicas catch up before they open. Call this
+    /// before opening any Raft group.
     pub(in crate::node) async fn detect_power_loss(&self) -> Result<(), Error> {
         let (env, boot) = (self.log_env(), self.shared.env.boot.clone());
         let path = self.shared.config.data_dir.join(BOOT_FILE);
@@ -104,8 +105,8 @@ impl Node {
         }
     }
 
-    /// Fetches from another voter the acked entries that a power loss may have removed from the end
-    /// of this otherwise intact log.
+    /// Restores the acked entries that a power loss may have removed from the end of the local log
+    /// of `group`, by fetching them from another voter. The rest of the log must be intact.
     pub(in crate::node) async fn catch_up(
         &self,
         group: RaftGroupId,
@@ -221,9 +222,9 @@ impl Node {
     /// Appends another replica's entries after our last one, up to `until`, and marks the log as
     /// complete.
     ///
-    /// Entries that both logs share are never truncated, because our copy may be needed until the
-    /// catch-up finishes. If the logs diverge, ours is truncated to the last entry known to be
-    /// committed, which is the same on all replicas.
+    /// If the other log has our last entry, nothing is truncated, because our copy of the entries
+    /// may be needed until the catch-up finishes. If the two logs diverge, ours is truncated back
+    /// to the last entry that we know to be committed, since all replicas agree up to that entry.
     async fn copy_tail(
         &self,
         log: &Arc<Log>,
@@ -276,8 +277,8 @@ impl Node {
         Ok(self.close_catch_up_log(log.group()).await?)
     }
 
-    /// Returns the voter with the most up-to-date log, or `None` if no log is ahead of ours, which
-    /// ends at `mine`.
+    /// Returns the voter with the most up-to-date log. `mine` is the last position of the local
+    /// log. Returns `None` if no voter's log is ahead of it.
     ///
     /// # Errors
     /// A voter that was not declared lost is unreachable, or enough replicas are online to elect a

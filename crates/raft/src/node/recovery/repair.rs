@@ -123,20 +123,23 @@ impl Node {
         Err(RepairError::NoHelp(problem))
     }
 
-    /// Connects to the unregistered nodes that have called this one, until the next
-    /// [`Node::set_addresses`]. While its metadata log is corrupt, this node has no other way to
-    /// learn of newer brokers, and one of them may be the leader.
+    /// Connects to the nodes that have connected to this node but are not in its broker registry.
+    /// The connections last until the next [`Node::set_addresses`]. While the local metadata log is
+    /// corrupt, this is the only way to find brokers that joined recently, and one of them may be
+    /// the leader.
     pub fn connect_to_callers(&self) {
         self.shared.peers.connect_to_callers();
     }
 
-    /// Saves the leader's term and node id (`vote`) as this replica's vote, as an append request
-    /// from the leader would, unless this replica has voted in a later term.
+    /// Saves the leader's term and node id (`vote`) as this replica's vote, just as an append
+    /// request from the leader would. If this replica has already voted in a later term, it keeps
+    /// that vote instead.
     ///
-    /// Keeping a later vote is safe. No leader was elected in that term before the quarantine, or
-    /// one of its voters would have refused to confirm the current leader. So the current leader's
-    /// log has everything that this replica acked. The replica still honors its vote: it acks
-    /// nothing to that leader, which learns of the later term when the replica rejoins.
+    /// Copying the leader's log is safe even then. The later term had no leader before this replica
+    /// was quarantined, or one of that leader's voters would have refused to confirm the current
+    /// leader. So the current leader's log has everything that this replica acked. This replica
+    /// also honors its later vote, because it acks nothing to the current leader. That leader
+    /// learns of the later term when this replica rejoins.
     pub(in crate::node) async fn follow_vote(
         &self,
         group: RaftGroupId,
@@ -274,8 +277,8 @@ impl Node {
                 }) => {
                     self.shared.repair_segment(log, segment, voters).await?;
                 }
-                // This corruption appeared after the log was cut back to its intact prefix. The
-                // next repair attempt handles it.
+                // The repair began by truncating the log to its intact part, so this corruption is
+                // new. Leave it to the next repair attempt.
                 Scrubbed::Damaged(Damage { reason, .. }) => {
                     return Err(RepairError::NoHelp(reason));
                 }
@@ -334,8 +337,8 @@ impl Shared {
             let repair = self.blocking(move || damaged.repair_segment(segment)).await??;
             match self.repair_segment_from(repair, log.group(), *voter).await {
                 Ok(aside) => return Ok(aside),
-                // Report "deleted" only if every voter says so. Another voter may still have the
-                // entries.
+                // This voter has already deleted the entries, but another voter may still have
+                // them. Report them as deleted only if every voter says so.
                 Err(RepairError::GivenUp(_)) if problem.is_some() => {}
                 Err(err) => problem = Some(err),
             }
@@ -369,8 +372,8 @@ impl Shared {
         Ok(self.blocking(move || repair.finish()).await??)
     }
 
-    /// Rejects a source replica that is not compacted far enough. Its entries could bring back keys
-    /// whose tombstones we have already removed.
+    /// Fails if the replica that we would copy from has not compacted its log far enough. Copying
+    /// its entries could bring back deleted keys whose tombstones we have already removed.
     fn check_source_compacted(
         &self,
         repair: &SegmentRepair,

@@ -61,12 +61,13 @@ impl Default for ScrubConfig {
 pub struct ScrubReport {
     /// The number of bytes read.
     pub bytes: u64,
-    /// The corruption that was repaired immediately, one line each.
+    /// A one-line description of each corruption that was repaired immediately.
     pub mended: Vec<String>,
-    /// The corruption that quarantines the replica until it is repaired, one line each.
+    /// A one-line description of each corruption that takes the replica offline until it is
+    /// repaired.
     pub stepped_out: Vec<String>,
-    /// The corruption that could not be repaired yet, one line each. The node keeps retrying these
-    /// repairs.
+    /// A one-line description of each corruption that could not be repaired yet. The node keeps
+    /// retrying these repairs.
     pub left: Vec<String>,
 }
 
@@ -178,8 +179,8 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
         sleep(IDLE.min(every)).await;
         let logs: BTreeMap<RaftGroupId, u64> =
             shared.groups().iter().map(|(group, hosted)| (*group, hosted.log().bytes())).collect();
-        // Read at twice the rate that would cover all logs once per period, to also cover what is
-        // appended meanwhile.
+        // Read twice as fast as needed to scrub all logs once per period. The margin covers the
+        // data that is appended in the meantime.
         let needed = logs.values().sum::<u64>().saturating_mul(2) / every.as_secs().max(1);
         let rate = needed.max(RATE_MIN).min(rate_max);
         read.retain(|group, _| logs.contains_key(group));
@@ -310,8 +311,9 @@ impl Shared {
         false
     }
 
-    /// Checks the next `STEP_BYTES` of the log for corruption. Returns the pass, so that it can
-    /// continue, and what it found. Returns `None` if the read fails.
+    /// Checks the next `STEP_BYTES` of the log for corruption. `pass` holds the position of the
+    /// scan, and is handed back with the findings so that the caller can continue. Returns `None`
+    /// if the read fails.
     async fn step(&self, group: RaftGroupId, mut pass: Scrub) -> Option<(Scrub, Scrubbed)> {
         let step = move || pass.step(STEP_BYTES).map(|scrubbed| (pass, scrubbed));
         let stepped = match self.blocking(step).await {
@@ -374,9 +376,10 @@ impl Shared {
             DamagedFile::Entries | DamagedFile::FirstStart if self.is_alone(group) => {
                 Err(format!("{reason}; there is no other replica to repair it from"))
             }
-            // The metadata replica cannot go offline for a repair, so roll its active segment
-            // instead. Corrupt entries in a closed segment can be repaired online. A corrupt
-            // checkpoint is deleted once the next segment has its own.
+            // The metadata replica cannot go offline for a repair. Roll its active segment instead,
+            // which resolves both kinds of corruption. Corrupt entries can be repaired online once
+            // their segment is closed. A corrupt snapshot file is deleted once the new segment has
+            // a snapshot of its own.
             DamagedFile::Entries | DamagedFile::FirstStart if group == RaftGroupId::METADATA => {
                 if is_last {
                     log.close_last();

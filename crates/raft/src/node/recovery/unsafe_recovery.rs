@@ -43,8 +43,8 @@ impl From<io::Error> for RecoverError {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogStatus {
-    /// The position of the replica's last entry. Among several replicas, the one with the highest
-    /// position has every entry that any of them knows to be committed.
+    /// The position of the replica's last entry. When replicas are compared, the replica with the
+    /// highest position has every entry that any of the others knows to be committed.
     pub last: Option<LogPosition>,
     /// The offset after the last record. Reported only for a local replica.
     pub next_offset: Offset,
@@ -52,7 +52,8 @@ pub struct LogStatus {
     pub append_time: Timestamp,
     /// The term of the replica's last vote.
     pub term: Term,
-    /// Whether the replica is offline. Its log position is then unknown, unless `is_behind` is set.
+    /// Whether the replica is offline. The log position of an offline replica is known only if it
+    /// is catching up after a power loss (`is_behind`).
     pub is_out: bool,
     /// Whether the replica must catch up after a power loss.
     pub is_behind: bool,
@@ -80,9 +81,9 @@ impl Node {
 
     /// Asks `node` for the status of its replicas of `groups`.
     ///
-    /// If `fence` holds a duration, `node` also cuts off the `lost` nodes permanently, and grants
-    /// this node its recovery lock for that long. The lock keeps other nodes from running an unsafe
-    /// recovery. A zero duration releases it.
+    /// If `fence` is set, `node` also prepares for an unsafe recovery. It permanently refuses all
+    /// traffic with the `lost` nodes. It also grants this node a lock, for the duration in `fence`,
+    /// that keeps other nodes from running an unsafe recovery. A zero duration releases the lock.
     ///
     /// # Errors
     /// `node` does not respond, can still reach one of `lost`, or has granted the lock to another
@@ -149,8 +150,8 @@ impl Node {
         self.shared.peers.fence.nodes()
     }
 
-    /// Watches for another broker to refuse this node because this node was declared permanently
-    /// lost. The value is that broker's error message.
+    /// Returns a channel that reports when another broker refuses to talk to this node, which was
+    /// declared permanently lost. The channel's value is that broker's error message.
     #[must_use]
     pub fn fenced_by_peer(&self) -> watch::Receiver<Option<String>> {
         self.shared.peers.fenced_by_peer()
@@ -181,8 +182,8 @@ impl Node {
         if !members.is_empty() && replica.has_majority(&lost) {
             return Err(RecoverError("the Raft group still has a quorum".to_owned()));
         }
-        // The new term must exceed every replica's term. The caller computed `above` from those
-        // terms earlier, so read the local term again in case it has advanced since.
+        // The new term must exceed every replica's term. `above` is the highest term that the
+        // caller saw, but the local term may have advanced since, so read it again.
         let (term, last) = replica.recovery_base().await.map_err(RecoverError)?;
         let term = Term(term.0.max(above.0) + TERMS_AHEAD);
         let index = last.map_or(LogIndex::ZERO, |last| last.index.next());

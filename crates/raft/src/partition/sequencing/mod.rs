@@ -51,13 +51,12 @@ const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum number of batches in an entry, so that they fit in one vectored write.
 const ENTRY_BATCHES_MAX: usize = 256;
 
-/// When openraft rejects a write, usually because the quorum is not responding, the sequencer stops
-/// proposing and waits for its outstanding entries. It then waits this much longer before it
-/// resumes.
+/// The pause before the leader proposes entries again after openraft has rejected one, usually
+/// because the quorum is not responding. The pause starts once all entries in flight have finished.
 const RESTART_PAUSE: Duration = Duration::from_millis(20);
 
-/// A proposed entry. Resolves to the entry's sequence number within the term, the size of its
-/// batches, and its outcome.
+/// A future for the result of a proposed entry. It yields the entry's sequence number within the
+/// term, the size of the entry's batches, and the outcome.
 type Settled = BoxFuture<'static, (u64, usize, Settlement)>;
 
 /// The state of the sequencer task.
@@ -74,8 +73,8 @@ pub(crate) struct SequencerTask {
     open: Open,
     in_flight: FuturesUnordered<Settled>,
     bytes_in_flight: usize,
-    /// The callers that wait for each accepted batch, keyed by the id that the sequencer gave the
-    /// batch. A producer's retry waits under the same id as the original, with the `bool` set.
+    /// The callers that wait for the result of each accepted batch, by batch id. If a producer
+    /// retries a batch, the retry waits under the original's id, with the `bool` set to `true`.
     waiting: BTreeMap<u64, SmallVec<[(Reply, bool); 1]>>,
 }
 
@@ -157,8 +156,9 @@ impl SequencerTask {
                 }
                 append = self.appends.recv(), if takes_batches || stalled => {
                     let Some(append) = append else { return };
-                    // If the quorum is lost, a queued batch would hold its memory reservation until
-                    // its deadline. Reject it, so that the producer looks for a new leader.
+                    // If this leader has lost its quorum, reject the batch now, so that the
+                    // producer looks for a new leader. Left in the queue, the batch would occupy
+                    // memory until its deadline.
                     if stalled { append.reply.send(Err(self.rejection())) } else { self.take(append).await }
                 }
             }
@@ -197,8 +197,8 @@ impl SequencerTask {
             Ok(sequencer) => {
                 (self.sequencer, self.steady_clock) = (Some(sequencer), SteadyClock::default())
             }
-            // The applied state is already in a later term than `term`. Do nothing: the leadership
-            // channel will report the new term shortly.
+            // The state machine has already applied an entry from a later term, so `term` is over.
+            // Do nothing: this task will be notified of the new term shortly.
             Err(err) => {
                 debug!(group = %self.replica.group, %err, "not accepting writes yet: a later term has already begun")
             }

@@ -52,7 +52,8 @@ pub enum ProposeError {
     /// The batch does not follow the producer's previous batch. This attempt wrote nothing.
     #[error("{code}: expected epoch {} and sequence {next_sequence}", epoch.0)]
     Sequence {
-        /// Whether the batch is out of order, an old duplicate, or of a fenced epoch.
+        /// Why the batch was rejected: it is out of order, it is an old duplicate, or its producer
+        /// epoch is fenced.
         code: ErrorCode,
         /// The producer's newest epoch.
         epoch: ProducerEpoch,
@@ -102,8 +103,8 @@ pub(crate) enum ControlRequest {
     /// Asks for the current time to use for retention, provided that the leader's clock has not
     /// jumped ahead.
     Retain {
-        /// A time, derived from the log, that a correct clock has reached or is about to reach. A
-        /// new leader compares its clock with it to detect a forward jump.
+        /// A reference time, derived from the log's timestamps. If a new leader's clock is far
+        /// ahead of this time, the leader assumes that its clock has jumped.
         earlier: Timestamp,
         /// Receives the time to use for retention, or `None` if time-based retention must wait.
         reply: oneshot::Sender<Option<Timestamp>>,

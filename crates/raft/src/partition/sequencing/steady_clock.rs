@@ -7,18 +7,18 @@ use tidelog_state::partition::PRODUCER_KEPT_MS_MIN;
 use tidelog_types::Timestamp;
 use tokio::time::Instant;
 
-/// If the wall clock has already jumped ahead and then gains more than this many additional
-/// milliseconds, that counts as a new jump. A smaller gain is treated as drift.
+/// Tells a second jump of the wall clock from drift. After one forward jump, the clock must gain
+/// more than this many further milliseconds to count as having jumped again.
 const JUMP_MS_MIN: i64 = 1_000;
 
-/// Follows the wall clock, but ignores a forward jump until it has lasted for the minimum time that
-/// an idle producer's state is kept. By then, it is safe to expire the producers that have been
-/// idle since before the jump.
+/// A clock that follows the wall clock, but is slow to accept a forward jump. It ignores the jump
+/// for `PRODUCER_KEPT_MS_MIN`, the minimum time for which an idle producer's state is kept. After
+/// that time, any producer that has been idle since before the jump can safely be expired.
 #[derive(Debug, Default)]
 pub(super) struct SteadyClock {
-    /// The wall-clock reading from which the expected time is extrapolated. Every new reading is
-    /// compared with this one instead of the previous one, so that rounding errors don't
-    /// accumulate.
+    /// The baseline for detecting a jump: the wall clock should show this reading plus the time
+    /// elapsed since. The baseline is not replaced at every reading, because rounding errors would
+    /// then accumulate.
     since: Option<Reading>,
     /// The first reading after the latest jump.
     jumped: Option<Reading>,

@@ -8,10 +8,13 @@ use tokio::time::Instant;
 use super::{Phase, Quiescence};
 
 impl Quiescence {
-    /// Stops this follower's timers, or keeps them stopped, because a heartbeat from `leader`
-    /// listed its Raft group as idle in `term`. `list` is the id of that list, which later
-    /// heartbeats repeat. An awake follower agrees only if `may` confirms that it has the leader's
-    /// whole log. Returns `false` if the follower declines.
+    /// Handles a heartbeat in which `leader` lists this Raft group as idle in `term`. If this
+    /// follower agrees to be idle, it stops its timers or keeps them stopped. Otherwise this
+    /// returns `false`.
+    ///
+    /// A follower that is still active agrees only if `may` confirms that it has the leader's whole
+    /// log. `list` is the id of the heartbeat's list of idle Raft groups, which later heartbeats
+    /// send in place of the list.
     pub(crate) fn follow(
         &self,
         leader: NodeId,
@@ -39,7 +42,9 @@ impl Quiescence {
         quiesced
     }
 
-    /// Returns when a follower that is or was quiesced last received a coalesced heartbeat.
+    /// Returns when this follower last received a coalesced heartbeat, the message that a leader's
+    /// node sends for all its idle Raft groups. The time remains available after the follower
+    /// wakes.
     pub(crate) fn followed(&self) -> Option<Instant> {
         match &*self.phase.borrow() {
             Phase::Awake { followed, .. } => *followed,
@@ -50,9 +55,9 @@ impl Quiescence {
         }
     }
 
-    /// Returns when a quiesced follower last heard from its leader. `named` is when a heartbeat
-    /// last named this Raft group, in a list with the id `list`. Later heartbeats that carry only
-    /// that id count too.
+    /// Returns when this idle follower last heard from `leader`. `named` is when the leader last
+    /// sent a full list of idle Raft groups that included this one, and `list` is that list's id. A
+    /// later heartbeat that carries only the id also counts as hearing from the leader.
     pub(super) fn heard(&self, leader: NodeId, list: u64, named: Instant) -> Instant {
         self.heartbeats.heard(leader, list).map_or(named, |at| at.max(named))
     }

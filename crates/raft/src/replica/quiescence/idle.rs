@@ -21,8 +21,8 @@ use crate::replica::metrics::latest;
 /// within this time.
 const HEARD_MAX: Duration = Duration::from_secs(1);
 
-/// How long a leader that resumes after being idle waits for a quorum to respond to its heartbeats,
-/// which renews its lease.
+/// How long a leader that wakes from being idle waits for a quorum to respond to its heartbeats.
+/// The responses renew the leader's lease, without which openraft rejects writes.
 const LEASE_RENEWAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The last index of a newly bootstrapped Raft group. Index 0 is the initial membership, and index
@@ -33,8 +33,8 @@ const BOOTSTRAPPED: LogIndex = LogIndex(1);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QuiesceAfter {
     pub(crate) used: Duration,
-    /// Applies instead of `used` to a newly bootstrapped Raft group that has had no writes and has
-    /// never quiesced.
+    /// The idle time for a new Raft group that has had no writes and has never quiesced. All other
+    /// Raft groups wait for `used`.
     pub(crate) unused: Duration,
 }
 
@@ -90,7 +90,8 @@ impl Replica {
     }
 
     /// If this replica is the leader and every member has its whole log, asks the members to
-    /// quiesce. `able` holds the peers that support coalesced heartbeats.
+    /// quiesce, that is, to stop their timers. `able` holds the peers whose version supports
+    /// quiescence.
     pub(crate) fn try_quiesce(&self, able: &BTreeSet<NodeId>) {
         let now = *self.leadership.borrow();
         if now.role != Role::Leader || !now.ready || self.failover.has_resigned(now.term) {
@@ -148,9 +149,12 @@ impl Replica {
             }))
     }
 
-    /// Asks the members to quiesce if this leader has been idle for `after` and every member
-    /// supports coalesced heartbeats. `able` holds the peers that do. On a leader that is quiesced
-    /// or has asked to be, returns the state to send in the next coalesced heartbeat.
+    /// If this leader has been idle for `after`, asks the members to quiesce, that is, to stop
+    /// their timers. All other members must be in `able`, the peers whose version supports
+    /// quiescence.
+    ///
+    /// If the leader is quiesced or is waiting for the members to agree, returns the state to
+    /// include in the node's next heartbeat for idle Raft groups.
     pub(crate) fn poll_quiescence(
         &self,
         after: Option<QuiesceAfter>,

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::{Phase, Quiescence};
 use crate::link::heartbeat_tracker::HeartbeatTracker;
 
-/// How long the leader waits for all members to agree to quiesce. The leader sends no regular
-/// heartbeats while it waits, so this is kept shorter than the interval between the node's
-/// coalesced heartbeats (one message for all idle Raft groups).
+/// How long an idle leader waits for all members to agree to stop their timers (to quiesce). The
+/// leader sends no regular heartbeats in the meantime, so the wait must be short. It is shorter
+/// than the interval between the heartbeats that the node sends for all its idle Raft groups.
 pub(super) const OFFER_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The term, last index and members of an idle Raft group, as its leader recorded them when it
@@ -35,8 +35,8 @@ impl IdleLeader {
     /// Returns the last time at which a quorum still followed this leader, judging by the voters'
     /// responses to coalesced heartbeats. Returns `None` if too few voters have responded.
     pub(super) fn confirmed(&self, heartbeats: &HeartbeatTracker, now: Instant) -> Option<Instant> {
-        // `voters` excludes the leader, which counts towards the majority itself, so half of them
-        // (rounded up) are enough.
+        // The leader counts towards the majority but is not in `voters`. A majority therefore needs
+        // only half of `voters`, rounded up.
         let needed = self.voters.len().div_ceil(2);
         let mut times: Vec<_> =
             self.voters.iter().filter_map(|voter| heartbeats.last_response(*voter)).collect();
@@ -46,7 +46,8 @@ impl IdleLeader {
 }
 
 impl Quiescence {
-    /// Stops an idle leader's timers and offers to quiesce in the next coalesced heartbeat.
+    /// Stops an idle leader's timers. The node's next heartbeat for idle Raft groups then asks the
+    /// followers to stop their timers too.
     pub(crate) fn offer(&self, state: IdleLeader) {
         debug_assert!(
             state.voters.iter().all(|voter| state.others.contains(voter)),
@@ -67,8 +68,9 @@ impl Quiescence {
         });
     }
 
-    /// Records that `node` agreed to quiesce in `term`, in response to the heartbeat sent at
-    /// `sent`. Responses to an earlier offer are ignored.
+    /// Records that `node` agreed to stop its timers (to quiesce) in `term`. `sent` is the send
+    /// time of the heartbeat that `node` responded to. The agreement is ignored if that heartbeat
+    /// predates the leader's current request to quiesce.
     pub(crate) fn record_agreement(&self, term: Term, node: NodeId, sent: Instant) {
         self.change(|phase| {
             let Phase::Offering { state, since, open } = phase else { return false };

@@ -37,8 +37,9 @@ use tokio::time::Instant;
 use self::leader::{IdleLeader, OFFER_TIMEOUT};
 use crate::link::heartbeat_tracker::HeartbeatTracker;
 
-/// A quiesced (idle) leader resumes its regular heartbeats if its quorum has not responded for this
-/// long. This must happen before the leader stops serving clients, after 2 s without a quorum.
+/// An idle (quiesced) leader resumes its regular heartbeats if its quorum has not responded for
+/// this long. This must be less than 2 s, after which a leader without a quorum stops serving
+/// clients.
 const CONFIRMED_MAX: Duration = Duration::from_millis(1_500);
 
 /// A quiesced follower wakes if its leader has been silent for this long.
@@ -50,8 +51,9 @@ pub(crate) enum Phase {
     Awake {
         /// Whether the timers are paused because the leader was heard recently.
         timers_paused: bool,
-        /// On a leader: whether a quorum has responded to its heartbeats since it woke. That renews
-        /// its lease, without which openraft rejects writes.
+        /// Whether a quorum has responded to this leader's heartbeats since the leader woke.
+        /// openraft rejects writes until such a response has renewed the leader's lease. Unused on
+        /// a follower.
         lease_renewed: bool,
         /// On a leader that was quiesced: when a quorum last responded to its coalesced heartbeats.
         confirmed: Option<Instant>,
@@ -66,8 +68,8 @@ pub(crate) enum Phase {
     Following {
         leader: NodeId,
         term: Term,
-        /// The id of the leader's last list of quiesced Raft groups that included this one. `heard`
-        /// is when that list arrived.
+        /// The leader's heartbeats list its idle Raft groups. This is the id of the last list that
+        /// included this Raft group, and `heard` is when that list arrived.
         list: u64,
         heard: Instant,
     },
@@ -189,9 +191,11 @@ impl Quiescence {
         });
     }
 
-    /// On a leader that is quiesced or has asked to be, returns the state to send in the next
-    /// coalesced heartbeat. Also wakes a leader whose members have not responded in time, or a
-    /// follower whose leader has been silent for too long.
+    /// Wakes this idle replica if it has lost contact: a leader whose members have not responded in
+    /// time, or a follower whose leader has been silent for too long.
+    ///
+    /// Otherwise, if this is a leader that is quiesced or is waiting for the members to agree to
+    /// that, returns the state to include in the node's next heartbeat for idle Raft groups.
     pub(crate) fn poll(&self) -> Option<IdleLeader> {
         let now = Instant::now();
         let (state, timed_out) = match &*self.phase.borrow() {
@@ -215,8 +219,9 @@ impl Quiescence {
         state
     }
 
-    /// Whether the replica is quiesced and either is the leader or has just heard from it. It must
-    /// then reject pre-votes.
+    /// Whether this replica is idle (quiesced) and knows that its Raft group has a working leader:
+    /// either it is the leader, or it has heard from the leader recently. If so, it must reject
+    /// pre-votes.
     pub(crate) fn has_leader(&self) -> bool {
         match &*self.phase.borrow() {
             Phase::Awake { .. } => false,

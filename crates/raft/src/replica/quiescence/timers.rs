@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use super::{Phase, Quiescence};
 
 impl Quiescence {
-    /// Records a message from the leader, which wakes the replica and pauses its timers.
+    /// Records a message from the leader. The replica leaves the idle state, but its timers are
+    /// paused, because no election is needed while the leader is alive.
     pub(crate) fn record_leader_message(&self) {
         self.wake();
         self.leader_heard.store(true, Ordering::Relaxed);
@@ -36,8 +37,8 @@ impl Quiescence {
     }
 
     /// Stops the timers while openraft is blocked on the disk (`waits` is true), and restores them
-    /// afterwards. A blocked openraft queues every timer tick, and deadlocks once 65,536 are
-    /// queued.
+    /// afterwards. While openraft is blocked, its timer ticks pile up in a queue, and it deadlocks
+    /// once that queue holds 65,536 ticks.
     pub(crate) fn wait_for_disk(&self, waits: bool) {
         self.phase.send_if_modified(|phase| {
             self.waits.store(waits, Ordering::Relaxed);
