@@ -103,7 +103,7 @@ impl FromStr for To {
     }
 }
 
-/// Returns the text of the time if the position is a time, such as `@-1h`. The `@` is optional
+/// If a position argument is a time, such as `@-1h`, returns it without the `@`. The `@` is optional
 /// before a date, so that users can paste a timestamp from the CLI's output.
 fn time(text: &str) -> Option<&str> {
     let is_date = text.split_once('-').is_some_and(|(year, _)| year.len() == 4 && is_number(year));

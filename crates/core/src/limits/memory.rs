@@ -32,7 +32,8 @@ pub fn validations_max(config: &Config) -> usize {
     (config.storage.read_threads as usize / 2).max(VALIDATIONS_MIN)
 }
 
-/// The most decompressed bytes in memory at once, for `FetchRecords` and for validation.
+/// The maximum memory for decompressed batches, in bytes. The broker decompresses them to serve
+/// `FetchRecords` and to validate produced records.
 pub(super) fn decompressed_bytes(config: &Config) -> u64 {
     let small = validations_max(config) * SMALL_BATCH_BYTES_MAX;
     (INFLATE_COPIES * (DECOMPRESSIONS_MAX * DECOMPRESSED_BYTES_MAX + small)) as u64

@@ -152,7 +152,7 @@ fn rows() -> Vec<Row> {
             "`INVALID_REQUEST`",
         ),
         row(
-            "bytes that a client may allow a fetch stream to send ahead (flow-control credit)",
+            "flow-control credit that a client can grant to a fetch stream",
             size(FETCH_CREDIT_BYTES_MAX as usize),
             "further credit is ignored",
         ),
