@@ -11,13 +11,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("state", &["types"]),
     ("proto", &["types"]),
     ("kafka", &[]),
+    ("tls", &["types"]),
     ("raft", &["log", "proto", "state", "types"]),
-    ("core", &["log", "proto", "raft", "state", "types"]),
+    ("core", &["log", "proto", "raft", "state", "tls", "types"]),
     // Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
     ("broker", &["core", "kafka", "proto", "types"]),
-    ("client", &["proto", "types"]),
+    ("client", &["proto", "tls", "types"]),
     ("testing", &["broker", "types"]),
-    ("cli", &["broker", "client", "log", "types"]),
+    ("cli", &["broker", "client", "log", "tls", "types"]),
     // The checker verifies the other crates, so it must not share code with them.
     ("checker", &[]),
 ];

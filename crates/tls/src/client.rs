@@ -1,0 +1,102 @@
+//! TLS for a client of the gRPC listener.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use rustls::client::{Resumption, WantsClientCert};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+use tidelog_types::sync::MutexExt;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::pem::{Identity, Seen, read_roots};
+use crate::reload::Reloading;
+use crate::{
+    ALPN_GRPC, ClientStream, Error, KeyFiles, Problem, RELOAD_INTERVAL, handshake, provider,
+};
+
+/// Opens TLS connections to brokers.
+#[derive(Debug)]
+pub struct ClientTls {
+    config: Arc<Reloading<Arc<ClientConfig>>>,
+    read_at: Mutex<Instant>,
+}
+
+impl ClientTls {
+    /// Reads the trusted CAs and the client's own certificate, which blocks. Without `ca`, the
+    /// client trusts the operating system's CAs.
+    ///
+    /// # Errors
+    /// If a file is unusable, the key does not match, or the certificate is not valid now.
+    pub fn load(ca: Option<PathBuf>, files: Option<KeyFiles>) -> Result<Self, Error> {
+        let load = move |seen: &mut Seen| {
+            let roots = ca.as_deref().map_or_else(system_roots, |ca| read_roots(ca, seen))?;
+            let identity = files.as_ref().map(|files| files.read(seen)).transpose()?;
+            Ok(client_config(builder().with_root_certificates(roots), identity.as_ref()))
+        };
+        Ok(Self { config: Arc::new(Reloading::new(load)?), read_at: Mutex::new(Instant::now()) })
+    }
+
+    /// Runs the handshake with the broker at `host`, a DNS name or an IP address. First reads the
+    /// files again if that was last done more than [`RELOAD_INTERVAL`] ago.
+    ///
+    /// # Errors
+    /// If the handshake fails. The message names the cause.
+    pub async fn connect<IO: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        host: &str,
+        io: IO,
+    ) -> io::Result<ClientStream<IO>> {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        let name = name.map_err(|_| handshake::failure(format!("{host:?} is not a host name")))?;
+        self.reload_if_due().await;
+        handshake::connect(&self.config.current(), name, io).await
+    }
+
+    async fn reload_if_due(&self) {
+        if self.read_at.locked().elapsed() < RELOAD_INTERVAL {
+            return;
+        }
+        let config = Arc::clone(&self.config);
+        match tokio::task::spawn_blocking(move || config.reload()).await {
+            Ok(Ok(true)) => info!("reloaded the TLS certificates"),
+            Ok(Err(err)) => warn!(%err, "cannot reload the TLS certificates, keeping the old ones"),
+            // A join error means that the runtime is shutting down.
+            Ok(Ok(false)) | Err(_) => {}
+        }
+        // Set the time last, so that a concurrent connection does not use the old files.
+        *self.read_at.locked() = Instant::now();
+    }
+}
+
+fn system_roots() -> Result<Arc<RootCertStore>, Error> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    if roots.is_empty() {
+        let problem = Problem::Malformed("it has no certificates: specify a CA file".to_owned());
+        return Err(problem.in_file(Path::new("the operating system's CA store")));
+    }
+    Ok(Arc::new(roots))
+}
+
+pub(crate) fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports TLS 1.2 and 1.3")
+}
+
+pub(crate) fn client_config(
+    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    identity: Option<&Identity>,
+) -> Arc<ClientConfig> {
+    let mut config = match identity {
+        Some(identity) => builder.with_client_cert_resolver(identity.resolver()),
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![ALPN_GRPC.to_vec()];
+    config.resumption = Resumption::disabled();
+    Arc::new(config)
+}
