@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::settings::{FOREVER, invalid, millis};
+#[cfg(feature = "tls")]
+use crate::tls::{Tls, TlsSettings};
 use crate::{
     Admin, BatchHandler, ConsumerBuilder, Environment, Error, Handler, IntoTopicName,
     ProducerBuilder, ReaderBuilder, RunnerBuilder,
@@ -27,6 +29,8 @@ impl Client {
         ClientBuilder {
             config: ClusterConfig::new(bootstrap),
             environment: Environment::default(),
+            #[cfg(feature = "tls")]
+            tls: TlsSettings::default(),
             setting_error: None,
         }
     }
@@ -90,6 +94,8 @@ impl Client {
 pub struct ClientBuilder {
     config: ClusterConfig,
     environment: Environment,
+    #[cfg(feature = "tls")]
+    tls: TlsSettings,
     setting_error: Option<Error>,
 }
 
@@ -129,6 +135,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Connects to the brokers with TLS. By default, the client uses plaintext.
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.tls = tls.into();
+        self
+    }
+
     /// Replaces the network, the wall clock and the source of randomness, for example in a
     /// simulation.
     pub fn environment(mut self, environment: Environment) -> Self {
@@ -137,8 +150,9 @@ impl ClientBuilder {
     }
 
     /// Sets an option by its Kafka name: `client.id`, `metadata.max.age.ms`, `request.timeout.ms`
-    /// or `socket.connection.setup.timeout.ms`. [`ClientBuilder::connect`] reports an unknown key
-    /// or an invalid value.
+    /// or `socket.connection.setup.timeout.ms`. For TLS, use librdkafka's `security.protocol`,
+    /// `ssl.ca.location`, `ssl.certificate.location` and `ssl.key.location`.
+    /// [`ClientBuilder::connect`] reports an unknown key or an invalid value.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         if let Err(error) = self.try_set(key, value) {
             self.setting_error.get_or_insert(error);
@@ -147,6 +161,10 @@ impl ClientBuilder {
     }
 
     fn try_set(&mut self, key: &str, value: &str) -> Result<(), Error> {
+        #[cfg(feature = "tls")]
+        if self.tls.set(key, value)? {
+            return Ok(());
+        }
         match key {
             "client.id" => self.config.client_id = value.to_owned(),
             "metadata.max.age.ms" => {
@@ -167,6 +185,7 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// - [`Error::Unreachable`] if no broker responds. It lists the error for each address.
+    /// - [`Error::Certificate`] if a TLS file cannot be used.
     /// - [`Error::NotFormed`] if the cluster is still waiting for its initial brokers.
     /// - [`Error::Refused`] with `BROKER_NOT_AVAILABLE` if the brokers that responded were still
     ///   starting when the connect timeout expired.
@@ -177,7 +196,11 @@ impl ClientBuilder {
         if self.config.bootstrap.is_empty() {
             return Err(invalid("bootstrap.servers", "", "must list at least one broker"));
         }
-        let cluster = Arc::new(Cluster::new(self.config, self.environment)?);
+        let environment = self.environment;
+        #[cfg(feature = "tls")]
+        let environment =
+            Environment { connector: self.tls.wrap(environment.connector)?, ..environment };
+        let cluster = Arc::new(Cluster::new(self.config, environment)?);
         cluster.connect().await?;
         Ok(Client { cluster })
     }

@@ -1,6 +1,7 @@
 //! The error type shared by all parts of the client.
 
 use std::error::Error as _;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -24,6 +25,14 @@ pub enum Error {
         /// The broker's address, or `any` if the request was not for a particular broker.
         address: String,
         /// The underlying failure, such as "connection refused".
+        reason: String,
+    },
+    /// A certificate or key file cannot be used.
+    #[error("{}: {reason}", .path.display())]
+    Certificate {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
         reason: String,
     },
     /// A broker did not respond in time.
@@ -121,6 +130,7 @@ impl Error {
             | Self::NotAssigned { .. }
             | Self::InvalidTopic(_)
             | Self::Setting { .. }
+            | Self::Certificate { .. }
             | Self::OtherCluster { .. } => Kind::Invalid,
             Self::Protocol { .. } => Kind::Fatal,
         }

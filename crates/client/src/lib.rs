@@ -105,6 +105,8 @@ mod producer;
 mod reader;
 mod runner;
 mod settings;
+#[cfg(feature = "tls")]
+mod tls;
 mod trace;
 
 pub use admin::Admin;
@@ -131,6 +133,8 @@ pub use runner::{
     HandlerError, HandlerErrorKind, Retry, RunError, Runner, RunnerBuilder, RunnerStats,
 };
 
+#[cfg(feature = "tls")]
+pub use tls::Tls;
 pub use trace::{InvalidTraceContext, TRACEPARENT, TRACESTATE, TraceContext};
 #[cfg(feature = "otlp")]
 pub use trace::{OtlpError, OtlpExport};
