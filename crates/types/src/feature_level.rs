@@ -32,6 +32,9 @@ impl FeatureLevel {
     /// Kafka clients may use consumer groups, and topics may set all of Kafka's topic configs.
     pub const KAFKA: Self = Self(7);
 
+    /// Removing a broker revokes its TLS certificates.
+    pub const TLS: Self = Self(8);
+
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {
@@ -60,7 +63,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 7] = [
+pub const FEATURES: [Feature; 8] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -95,6 +98,11 @@ pub const FEATURES: [Feature; 7] = [
         level: FeatureLevel::KAFKA,
         name: "kafka",
         allows: "consumer groups of Kafka clients, all Kafka topic configs, and explicit replica assignments",
+    },
+    Feature {
+        level: FeatureLevel::TLS,
+        name: "tls",
+        allows: "revoking a broker's TLS certificates when the broker is removed",
     },
 ];
 

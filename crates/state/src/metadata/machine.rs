@@ -45,6 +45,9 @@ pub struct Machine {
     /// The last incarnation number of each removed broker. A broker that reuses the id gets a
     /// higher number, so that Raft never mistakes it for the old broker.
     pub(super) removed: BTreeMap<BrokerId, Incarnation>,
+    /// When each broker id was last removed. An entry stays when the id is reused, so that the old
+    /// broker's TLS certificates stay revoked.
+    pub(super) removal_times: BTreeMap<BrokerId, Timestamp>,
     pub(super) topics: BTreeMap<TopicId, Topic>,
     pub(super) names: BTreeMap<TopicName, TopicId>,
     pub(super) configs: ConfigOverrides,
@@ -161,6 +164,13 @@ impl Machine {
     #[must_use]
     pub fn was_removed(&self, id: BrokerId) -> bool {
         self.removed.contains_key(&id)
+    }
+
+    /// When a broker with this id was last removed, even if the id has been reused since. Removals
+    /// below the feature level `tls` have no time.
+    #[must_use]
+    pub fn removed_at(&self, id: BrokerId) -> Option<Timestamp> {
+        self.removal_times.get(&id).copied()
     }
 
     /// All topics, sorted by id, including those being deleted.
@@ -305,7 +315,7 @@ impl Machine {
             Command::ReportMembers { reports } => Ok(self.report_members(reports, changes)),
             Command::ReportLeft { node, groups } => Ok(self.report_left(*node, groups, changes)),
             Command::DrainBroker { broker, draining } => self.drain(*broker, *draining, changes),
-            Command::RemoveBroker { broker } => self.remove(*broker, changes),
+            Command::RemoveBroker { broker } => self.remove(*broker, append_time, changes),
             Command::FinalizeUpgrade { level } => self.finalize(*level, changes),
             Command::AllocateProducerIds { .. } => self.allocate_producer_ids(),
             Command::AddPartitions { topic, partitions, rotation, unreachable } => {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, Incarnation, NodeId, RaftGroupId, canary};
+use tidelog_types::{
+    BrokerId, ErrorCode, FeatureLevel, Incarnation, NodeId, RaftGroupId, Timestamp, canary,
+};
 
 use super::machine::unknown_broker;
 use super::{
@@ -219,7 +221,12 @@ impl Machine {
     }
 
     /// Removes a drained broker from the cluster.
-    pub(super) fn remove(&mut self, id: BrokerId, changes: &mut Vec<Change>) -> Reply {
+    pub(super) fn remove(
+        &mut self,
+        id: BrokerId,
+        now: Timestamp,
+        changes: &mut Vec<Change>,
+    ) -> Reply {
         let Some(broker) = self.brokers.get(&id) else {
             let gone = self.removed.contains_key(&id);
             return if gone { Ok(Outcome::BrokerRemoved) } else { Err(unknown_broker(id)) };
@@ -239,6 +246,10 @@ impl Machine {
         }
         self.brokers.remove(&id);
         self.removed.insert(id, incarnation);
+        if self.feature_level >= FeatureLevel::TLS {
+            // Never move the time back, or a revoked certificate could become valid again.
+            self.removal_times.insert(id, self.removed_at(id).map_or(now, |last| last.max(now)));
+        }
         changes.push(Change::Broker(id));
         // The removed broker will never report its deletions, so stop waiting for them.
         self.forget_left(|node| node.broker == id);

@@ -1,7 +1,7 @@
 //! The snapshot format of the metadata.
 //!
 //! ```text
-//! version u8 = 3, 4 or 5
+//! version u8 = 3 to 6
 //! applied      option (term u64, index u64)
 //! cluster      option u128
 //! feature_level u32, from version 4 on
@@ -11,6 +11,7 @@
 //!              draining u8), by id
 //!   addresses  list of (listener text, host text, port u32)
 //! removed      list of (id u32, incarnation u32), by id
+//! removal_times list of (id u32, time i64), by id, from version 6 on
 //! topics       list, by id, of (id u128, name text, state u8, created i64, configs,
 //!              partitions, deleting_on list of u64)
 //!   partitions list of (state u8, replicas list of u32, voters list of u64, initializer u64,
@@ -22,6 +23,7 @@
 //! Version 4 added `feature_level`. A cluster at the first feature level still writes version 3, so
 //! that its brokers can be downgraded. Version 5 has the layout of version 4, and allows the config
 //! keys and values of the feature level `kafka`. It is written only while one of those is set.
+//! Version 6 added `removal_times`, and is written only if that list has entries.
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
@@ -43,7 +45,11 @@ use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 5;
+pub const VERSION: u8 = 6;
+
+/// The snapshot version written while a config that needs the feature level `kafka` is set, unless
+/// the time of a broker's removal has been recorded.
+const VERSION_OF_KAFKA_CONFIGS: u8 = 5;
 
 /// The snapshot version for a cluster above the lowest feature level, as long as none of its
 /// configs needs the feature level `kafka`.
@@ -68,6 +74,12 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
         writer.u32(id.0);
         writer.u32(incarnation.0);
     });
+    if !machine.removal_times.is_empty() {
+        writer.list(machine.removal_times.iter(), |writer, (id, time)| {
+            writer.u32(id.0);
+            writer.i64(time.0);
+        });
+    }
     writer.list(machine.topics.values(), write_topic);
     writer.finish()
 }
@@ -77,8 +89,10 @@ fn version(machine: &Machine) -> u8 {
     let mut scopes = machine.topics().map(|topic| &topic.configs).chain([&machine.configs]);
     if machine.feature_level == FeatureLevel::FIRST {
         VERSION_OF_FIRST_LEVEL
-    } else if scopes.any(ConfigOverrides::needs_kafka_catalog) {
+    } else if !machine.removal_times.is_empty() {
         VERSION
+    } else if scopes.any(ConfigOverrides::needs_kafka_catalog) {
+        VERSION_OF_KAFKA_CONFIGS
     } else {
         VERSION_OF_BASE_CONFIGS
     }
@@ -100,6 +114,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         removed = reader
             .ascending_by_key(|reader| Ok((BrokerId(reader.u32()?), Incarnation(reader.u32()?))))?;
     }
+    let mut removal_times = BTreeMap::new();
+    if reader.version() >= 6 {
+        removal_times = reader
+            .ascending_by_key(|reader| Ok((BrokerId(reader.u32()?), Timestamp(reader.i64()?))))?;
+    }
     let topics = reader.ascending_by_key(|reader| read_topic(reader).map(|it| (it.id, it)))?;
     let malformed = reader.malformed();
     reader.finish()?;
@@ -115,6 +134,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         feature_level,
         brokers,
         removed,
+        removal_times,
         topics,
         names,
         configs,
@@ -126,8 +146,11 @@ impl Topic {
     /// Encodes one topic in the snapshot format, for stores that keep one value per topic.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let version =
-            if self.configs.needs_kafka_catalog() { VERSION } else { VERSION_OF_FIRST_LEVEL };
+        let version = if self.configs.needs_kafka_catalog() {
+            VERSION_OF_KAFKA_CONFIGS
+        } else {
+            VERSION_OF_FIRST_LEVEL
+        };
         let mut writer = Writer::new(version);
         write_topic(&mut writer, self);
         writer.finish()
