@@ -9,15 +9,16 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::auth::{AllowAll, Authorizer};
 use tidelog_core::config::{Config, HostPort, Settings};
 use tidelog_core::{
-    Core, DataDir, Endpoint, Environment, Listener, ListenerName, RunError, StartError,
+    Core, DataDir, Endpoint, Environment, Listener, ListenerName, RunError, StartError, Tls, limits,
 };
 use tidelog_types::sync::MutexExt;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
-use crate::{grpc, http, kafka, listener};
+use crate::listener::{Acceptor, client_permits};
+use crate::{grpc, http, kafka};
 
 /// How often a stopping broker checks whether the client calls in progress have ended.
 const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -112,37 +113,46 @@ impl Broker {
     }
 
     async fn bind_and_serve(
-        Builder { config, env, authorizer }: Builder,
+        Builder { mut config, mut env, authorizer }: Builder,
     ) -> Result<Self, StartError> {
         config.check()?;
+        let tls = Tls::start(&mut config, &mut env).await?;
         let data_dir = DataDir::open(&config, &env).await?;
         let mut addresses = BTreeMap::new();
         let client = bind(&config, &env, ListenerName::Client, &mut addresses).await?;
         let internal = bind(&config, &env, ListenerName::Internal, &mut addresses).await?;
-        let mut monitoring = bind(&config, &env, ListenerName::Http, &mut addresses).await?;
+        let monitoring = bind(&config, &env, ListenerName::Http, &mut addresses).await?;
         let kafka = bind_kafka(&config, &env, &mut addresses).await?;
+
+        let accept = |name, listener, permits| Acceptor::new(name, listener, permits, &tls);
+        let (clients, limit) = (client_permits(&config), |max| Arc::new(Semaphore::new(max)));
+        let client = accept(Endpoint::Client, client, Arc::clone(&clients));
+        let kafka = kafka.map(|kafka| accept(Endpoint::Kafka, kafka, clients));
+        let internal =
+            accept(Endpoint::Internal, internal, limit(limits::INTERNAL_CONNECTIONS_MAX));
+        let mut monitoring =
+            accept(Endpoint::Http, monitoring, limit(limits::HTTP_CONNECTIONS_MAX));
         // Ask the cluster for a broker id only after all local checks have passed, so that a failed
         // start does not waste an id.
         let core = tokio::select! {
             biased;
-            core = data_dir.core(config, env, authorizer) => core?,
+            core = data_dir.core(config, env, authorizer, tls) => core?,
             // Answer liveness probes while waiting for the id. Otherwise a supervisor would restart
             // the broker.
-            () = http::serve(None, &mut *monitoring) => unreachable!("it serves forever"),
+            () = http::serve(None, &mut monitoring) => unreachable!("it serves forever"),
         };
         let config = core.config();
         info!(broker = config.broker().0, data = %config.data_dir.display(), "starting");
         info!(?config, "effective configuration");
 
         let mut listeners = JoinSet::new();
-        let permits = listener::client_permits(config);
-        listeners.spawn(grpc::serve_clients(&core, client, Arc::clone(&permits)));
+        listeners.spawn(grpc::serve_clients(&core, client));
         if let Some(kafka) = kafka {
-            listeners.spawn(kafka::serve(Arc::clone(&core), kafka, permits));
+            listeners.spawn(kafka::serve(Arc::clone(&core), kafka));
         }
         listeners.spawn(grpc::serve_peers(&core, internal));
         let monitored = Some(Arc::clone(&core));
-        listeners.spawn(async move { http::serve(monitored, &mut *monitoring).await });
+        listeners.spawn(async move { http::serve(monitored, &mut monitoring).await });
 
         let advertised = [Endpoint::Client, Endpoint::Http, Endpoint::Internal, Endpoint::Kafka]
             .into_iter()

@@ -11,22 +11,21 @@ use axum::routing::get;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use tidelog_core::{Core, Endpoint, Listener, METRICS_CONTENT_TYPE, limits};
+use tidelog_core::{Core, METRICS_CONTENT_TYPE, limits};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::listener::{Accepted, accept};
+use crate::listener::{Accepted, Acceptor};
 
 /// Serves HTTP until the future is dropped. `core` is `None` while the broker waits for its id.
-pub(crate) async fn serve(core: Option<Arc<Core>>, listener: &mut dyn Listener) {
-    let permits = Arc::new(Semaphore::new(limits::HTTP_CONNECTIONS_MAX));
+pub(crate) async fn serve(core: Option<Arc<Core>>, acceptor: &mut Acceptor) {
     let pages = Arc::new(Semaphore::new(limits::METRICS_PAGES_MAX));
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Accepted { io, permit, .. } = accept(Endpoint::Http, listener, &permits).await;
+        let Accepted { io, permit, .. } = acceptor.next().await;
         let state =
             Connection { core: core.clone(), pages: Arc::clone(&pages), page: OnceLock::new() };
         let connection = http1::Builder::new()

@@ -15,6 +15,8 @@
 //! | `internal` | `grpc` | other brokers: Raft, metadata commands and forwarded calls |
 //! | `http` | `http` | monitoring: `/metrics`, `/healthz` and `/readyz` |
 //!
+//! `listener` accepts the connections of all four, and runs their TLS handshakes.
+//!
 //! A graceful [`Broker::stop`] resembles Kafka's controlled shutdown: the broker first transfers
 //! its leaderships, then ends the streams so that clients are redirected, and closes the
 //! connections last.
@@ -35,6 +37,6 @@ pub use tidelog_core::faults;
 pub use tidelog_core::{
     BoundNetwork, Config, Endpoint, Environment, Format, FormationError, Identity, IdentityError,
     Listener, ListenerName, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap, Pair, Put,
-    RunError, Settings, SledMaps, Software, StartError, TcpNetwork, config, formats, limits,
-    software,
+    RunError, Settings, SledMaps, Software, StartError, TcpNetwork, TlsListener, config, formats,
+    limits, software,
 };

@@ -14,14 +14,13 @@ use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
 use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
-use crate::config::{Config, KafkaConfig, Settings};
+use crate::config::{Config, KafkaConfig, Settings, TlsConfig};
 use crate::coordinator::{Lags, Sessions};
 use crate::environment::Environment;
 use crate::limits;
 use crate::limits::budget::Budget;
 use crate::metrics::counters::Counters;
-
-use crate::{GaugeGuard, KafkaCounters, metrics};
+use crate::{GaugeGuard, KafkaCounters, Tls, metrics};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 #[derive(Debug)]
@@ -30,6 +29,8 @@ pub struct Core {
     pub(crate) kafka: KafkaConfig,
     pub(crate) env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
+    pub(crate) tls_config: TlsConfig,
+    pub(crate) tls: Tls,
     pub(crate) handshake: Arc<Handshake>,
     /// The Raft service for other brokers. It serves only the handshake until this broker's Raft
     /// node has started, and all Raft traffic after that.
@@ -79,10 +80,11 @@ pub(crate) enum Phase {
 
 impl Core {
     pub(crate) fn new(
-        Settings { config, kafka }: Settings,
+        Settings { config, kafka, tls: tls_config }: Settings,
         env: Environment,
         identity: Option<Identity>,
         authorizer: Arc<dyn Authorizer>,
+        tls: Tls,
     ) -> Arc<Self> {
         let handshake = Arc::new(Handshake::new(&config, env.software.levels, identity.as_ref()));
         let (in_flight, fetched) = (config.limits.in_flight_bytes, config.limits.fetch_bytes);
@@ -93,6 +95,8 @@ impl Core {
             kafka,
             env,
             authorizer,
+            tls_config,
+            tls,
             raft: watch::Sender::new(RaftServer::unformed(Arc::clone(&handshake) as _)),
             handshake,
             node: OnceLock::new(),

@@ -36,6 +36,7 @@
 //! |---|---|
 //! | `session`, [`auth`] | the entry point, and authorization |
 //! | `api` | the calls of a session |
+//! | `tls` | the certificates of the listeners, and of connections to other brokers |
 //! | `peer` | calls between brokers; the only module that uses gRPC |
 //! | `cluster` | this broker's copy of the metadata, and proposals to the controller |
 //! | `bootstrap` | identity, forming or joining a cluster, starting the background tasks |
@@ -71,6 +72,7 @@ mod network;
 mod peer;
 mod replicas;
 mod session;
+mod tls;
 
 pub use api::admin;
 pub use api::fetch::{Fetched, READ_BYTES_MIN, Reader, Start};
@@ -97,5 +99,6 @@ pub use session::Session;
 pub use tidelog_proto::v1::Error;
 pub use tidelog_raft::BoxedIo;
 pub use tidelog_state::metadata::Software;
+pub use tls::{Negotiated, PeerCertificate, Tls, TlsListener};
 
 pub use self::core::Core;

@@ -15,15 +15,15 @@ mod services;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use futures_util::stream::{StreamExt, unfold};
-use tidelog_core::{Core, Endpoint, Listener, limits};
+use futures_util::future::{Either, FutureExt, select};
+use futures_util::stream::StreamExt;
+use tidelog_core::{Core, Endpoint, limits};
 use tidelog_proto::framing::{FETCH, Incoming, PRODUCE};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
 use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
 use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
-use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
@@ -38,8 +38,8 @@ use self::health::GrpcHealth;
 use self::lifecycle::Lifecycle;
 use self::produce::ProduceStream;
 use self::services::Services;
+use crate::listener::Acceptor;
 use crate::listener::connection::Connection;
-use crate::listener::{Accepted, accept};
 
 macro_rules! limited {
     ($server:expr) => {
@@ -52,8 +52,7 @@ macro_rules! limited {
 /// Serves the client listener until the broker stops.
 pub(crate) fn serve_clients(
     core: &Arc<Core>,
-    listener: Box<dyn Listener>,
-    permits: Arc<Semaphore>,
+    acceptor: Acceptor,
 ) -> impl Future<Output = ()> + use<> {
     let services = Services { core: Arc::clone(core), listener: Endpoint::Client };
     let inner = forwardable(&services)
@@ -66,27 +65,28 @@ pub(crate) fn serve_clients(
         .add_service(reflection().build_v1alpha().expect(DESCRIPTORS_ARE_VALID));
     let inner = Lifecycle { core: Arc::clone(core), inner: inner.prepare() };
     let service = Admission { core: Arc::clone(core), inner }.boxed_clone();
-    serve(services, builder(), service, listener, permits)
+    serve(services, builder(), service, acceptor)
 }
 
 /// Serves the internal listener until the broker stops.
 pub(crate) fn serve_peers(
     core: &Arc<Core>,
-    listener: Box<dyn Listener>,
+    acceptor: Acceptor,
 ) -> impl Future<Output = ()> + use<> {
     let services = Services { core: Arc::clone(core), listener: Endpoint::Internal };
-    let service = core.add_peer_services(forwardable(&services)).prepare().boxed_clone();
+    let (routes, core) =
+        (core.add_peer_services(forwardable(&services)).prepare(), Arc::clone(core));
+    let service = tower::service_fn(move |request: Request<Body>| {
+        match core.admit_peer(request.uri().path(), request.extensions()) {
+            Ok(()) => Either::Left(routes.clone().oneshot(request)),
+            Err(status) => Either::Right(std::future::ready(Ok(status.into_http()))),
+        }
+    });
     let server = builder()
         .max_concurrent_streams(limits::INTERNAL_STREAMS_PER_CONNECTION_MAX)
         .initial_stream_window_size(limits::INTERNAL_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::INTERNAL_CONNECTION_WINDOW_BYTES);
-    serve(
-        services,
-        server,
-        service,
-        listener,
-        Arc::new(Semaphore::new(limits::INTERNAL_CONNECTIONS_MAX)),
-    )
+    serve(services, server, service.boxed_clone(), acceptor)
 }
 
 /// The services that the client listener and the internal listener both offer, because brokers
@@ -139,14 +139,14 @@ async fn serve(
     Services { core, listener: name }: Services,
     server: Server,
     service: BoxCloneService<Request<Body>, Response<Body>, Infallible>,
-    listener: Box<dyn Listener>,
-    permits: Arc<Semaphore>,
+    acceptor: Acceptor,
 ) {
-    let (core, permits) = (&core, &permits);
-    let connections = unfold(listener, |mut listener| async move {
-        let Accepted { io, permit, .. } = accept(name, &mut *listener, permits).await;
-        let connection = Connection::new(io, permit, Box::pin(core.closed()));
-        Some((Ok::<_, Infallible>(connection), listener))
+    let connections = acceptor.into_stream().map(|accepted| {
+        let mut closed = core.closed().boxed();
+        if name == Endpoint::Internal {
+            closed = select(closed, core.peer_revoked(&accepted.certificate)).map(drop).boxed();
+        }
+        Ok::<_, Infallible>(Connection::new(accepted, closed))
     });
     if let Err(err) =
         server.serve_with_incoming_shutdown(service, connections, core.stopped()).await

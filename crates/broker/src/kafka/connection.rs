@@ -48,7 +48,7 @@ struct Pending {
 }
 
 /// Serves a connection until the client or the broker ends it.
-pub(super) async fn serve(core: Arc<Core>, Accepted { io, peer, permit: _permit }: Accepted) {
+pub(super) async fn serve(core: Arc<Core>, Accepted { io, peer, permit: _permit, .. }: Accepted) {
     let _open = core.kafka_counters().open_connection();
     let (incoming, outgoing) = tokio::io::split(io);
     let (queue, pending) = mpsc::channel(limits::KAFKA_PIPELINE_MAX);
@@ -165,7 +165,12 @@ async fn write_responses(
             // A response that describes many topics or groups can be large.
             memory.push(reserve(core, frame.remaining(), UNRESERVED_BYTES).await?);
         }
-        let written = timeout(limits::MESSAGE_TIMEOUT, io.write_all_buf(&mut frame)).await;
+        let write = async {
+            io.write_all_buf(&mut frame).await?;
+            // TLS keeps the last bytes in its buffer if the socket is full.
+            io.flush().await
+        };
+        let written = timeout(limits::MESSAGE_TIMEOUT, write).await;
         written
             .map_err(|_| Closed::Failed("the client read a response too slowly".to_owned()))??;
     }

@@ -34,13 +34,12 @@ mod versions;
 
 use std::sync::Arc;
 
-use futures_util::stream::{StreamExt, unfold};
-use tidelog_core::{Core, Endpoint, Listener, Session};
-use tokio::sync::Semaphore;
+use futures_util::stream::StreamExt;
+use tidelog_core::{Core, Session};
 use tokio::task::JoinSet;
 use tracing::error;
 
-use crate::listener::accept;
+use crate::listener::Acceptor;
 
 /// What a handler knows about a request apart from its body.
 #[derive(Clone, Debug)]
@@ -55,12 +54,8 @@ struct Context {
 }
 
 /// Serves the Kafka listener until the broker stops and its connections have ended.
-pub(crate) async fn serve(core: Arc<Core>, listener: Box<dyn Listener>, permits: Arc<Semaphore>) {
-    let permits = &permits;
-    let incoming = unfold(listener, |mut listener| async move {
-        Some((accept(Endpoint::Kafka, &mut *listener, permits).await, listener))
-    });
-    let mut incoming = incoming.take_until(core.stopped()).boxed();
+pub(crate) async fn serve(core: Arc<Core>, acceptor: Acceptor) {
+    let mut incoming = acceptor.into_stream().take_until(core.stopped()).boxed();
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {

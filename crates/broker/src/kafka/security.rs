@@ -1,4 +1,4 @@
-//! SASL and ACL requests. They get the responses of a Kafka broker with a plaintext listener and no
+//! SASL and ACL requests. They get the responses of a Kafka broker with neither SASL nor an
 //! authorizer.
 
 use tidelog_core::Session;
@@ -27,7 +27,7 @@ pub(super) async fn sasl_authenticate(
     SaslAuthenticateResponse {
         error_code: code::ILLEGAL_SASL_STATE,
         error_message: Some(
-            "this listener does not use SASL: set security.protocol=PLAINTEXT".to_owned(),
+            "this listener does not use SASL: set security.protocol=PLAINTEXT or SSL".to_owned(),
         ),
         ..Default::default()
     }

@@ -11,11 +11,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
-use tidelog_core::{BoxedIo, limits};
+use tidelog_core::{BoxedIo, PeerCertificate, limits};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
+
+use super::{Accepted, Permit};
 
 /// The length of the preface that an HTTP/2 client sends first (RFC 9113, 3.4).
 const PREFACE_BYTES: usize = 24;
@@ -27,17 +28,17 @@ pub(crate) struct Connection {
     /// How many bytes of the client's HTTP/2 connection preface have yet to arrive, and the timeout
     /// for receiving them.
     preface: (usize, Pin<Box<Sleep>>),
-    _permit: OwnedSemaphorePermit,
+    certificate: PeerCertificate,
+    _permit: Permit,
 }
 
 impl Connection {
     pub(crate) fn new(
-        io: BoxedIo,
-        permit: OwnedSemaphorePermit,
+        Accepted { io, certificate, permit, .. }: Accepted,
         closed: BoxFuture<'static, ()>,
     ) -> Self {
         let preface = (PREFACE_BYTES, Box::pin(sleep(limits::HANDSHAKE_TIMEOUT)));
-        Self { io, closed: closed.fuse(), preface, _permit: permit }
+        Self { io, closed: closed.fuse(), preface, certificate, _permit: permit }
     }
 
     fn poll_io<T>(
@@ -56,9 +57,11 @@ impl Connection {
 }
 
 impl Connected for Connection {
-    type ConnectInfo = ();
+    type ConnectInfo = PeerCertificate;
 
-    fn connect_info(&self) {}
+    fn connect_info(&self) -> PeerCertificate {
+        self.certificate.clone()
+    }
 }
 
 impl AsyncRead for Connection {
@@ -125,8 +128,10 @@ mod tests {
     fn connect(close_after: Duration) -> (Connection, DuplexStream, Arc<Semaphore>) {
         let (client, server) = duplex(BUFFER_BYTES);
         let permits = Arc::new(Semaphore::new(1));
-        let permit = Arc::clone(&permits).try_acquire_owned().unwrap();
-        (Connection::new(Box::new(server), permit, sleep(close_after).boxed()), client, permits)
+        let permit = Arc::clone(&permits).try_acquire_owned().unwrap().into();
+        let certificate = PeerCertificate::default();
+        let accepted = Accepted { io: Box::new(server), peer: None, certificate, permit };
+        (Connection::new(accepted, sleep(close_after).boxed()), client, permits)
     }
 
     #[tokio::test(start_paused = true)]

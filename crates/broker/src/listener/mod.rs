@@ -1,14 +1,20 @@
-//! Accepts connections, within a limit for each listener.
+//! Accepts connections, within a limit for each listener, and runs their TLS handshakes.
 
 pub(crate) mod connection;
+mod plaintext;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_core::{BoxedIo, Config, Endpoint, Listener, limits};
+use futures_util::stream::{Stream, unfold};
+use tidelog_core::{
+    BoxedIo, Config, Endpoint, GaugeGuard, Listener, Negotiated, PeerCertificate, Tls, TlsListener,
+    limits,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tracing::warn;
+use tokio::task::JoinSet;
+use tracing::{error, warn};
 
 /// The delay after a failed accept, which usually means that the process is out of file
 /// descriptors.
@@ -22,25 +28,99 @@ pub(crate) fn client_permits(config: &Config) -> Arc<Semaphore> {
 
 /// An accepted connection.
 pub(crate) struct Accepted {
+    /// The stream of plaintext, whether or not the connection uses TLS.
     pub(crate) io: BoxedIo,
     /// The client's address, if the network knows it.
     pub(crate) peer: Option<SocketAddr>,
-    pub(crate) permit: OwnedSemaphorePermit,
+    pub(crate) certificate: PeerCertificate,
+    pub(crate) permit: Permit,
 }
 
-/// Accepts the next connection, which counts against `permits` until its permit is dropped. At the
-/// limit, new connections wait in the operating system's backlog.
-pub(crate) async fn accept(
+/// Counts a connection against its listener's limit, and in the metrics, until it is dropped.
+pub(crate) struct Permit {
+    _slot: OwnedSemaphorePermit,
+    _plaintext: Option<GaugeGuard>,
+}
+
+impl From<OwnedSemaphorePermit> for Permit {
+    fn from(slot: OwnedSemaphorePermit) -> Self {
+        Self { _slot: slot, _plaintext: None }
+    }
+}
+
+/// A bound listener, with its connection limit and its TLS handshakes in progress.
+pub(crate) struct Acceptor {
     name: Endpoint,
-    listener: &mut dyn Listener,
-    permits: &Arc<Semaphore>,
-) -> Accepted {
-    let permit = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
+    listener: Box<dyn Listener>,
+    permits: Arc<Semaphore>,
+    tls: Option<Arc<TlsListener>>,
+    /// Each handshake has its own task, so that a slow client doesn't delay the others.
+    handshakes: JoinSet<Option<Accepted>>,
+}
+
+impl Acceptor {
+    pub(crate) fn new(
+        name: Endpoint,
+        listener: Box<dyn Listener>,
+        permits: Arc<Semaphore>,
+        tls: &Tls,
+    ) -> Self {
+        Self { name, listener, permits, tls: tls.listener(name), handshakes: JoinSet::new() }
+    }
+
+    /// Returns the next connection that may be served. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Accepted {
+        loop {
+            tokio::select! {
+                biased;
+                Some(ended) = self.handshakes.join_next() => match ended {
+                    Ok(Some(accepted)) => return accepted,
+                    Ok(None) => {}
+                    Err(err) => error!(%err, listener = %self.name, "a TLS handshake panicked"),
+                },
+                accepted = accept(self.name, &mut *self.listener, &self.permits) => {
+                    let Some(tls) = &self.tls else { return accepted };
+                    self.handshakes.spawn(negotiate(Arc::clone(tls), accepted));
+                }
+            }
+        }
+    }
+
+    /// Converts this into an endless stream of connections.
+    pub(crate) fn into_stream(self) -> impl Stream<Item = Accepted> {
+        unfold(self, |mut acceptor| async move { Some((acceptor.next().await, acceptor)) })
+    }
+}
+
+/// Accepts the next connection. At the limit, new connections wait in the operating system's
+/// backlog.
+async fn accept(name: Endpoint, listener: &mut dyn Listener, permits: &Arc<Semaphore>) -> Accepted {
+    let slot = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
     loop {
         match listener.accept_from().await {
-            Ok((io, peer)) => return Accepted { io, peer, permit },
+            Ok((io, peer)) => {
+                let certificate = PeerCertificate::default();
+                return Accepted { io, peer, certificate, permit: slot.into() };
+            }
             Err(err) => warn!(%err, listener = %name, "failed to accept a connection"),
         }
         tokio::time::sleep(ACCEPT_PAUSE).await;
+    }
+}
+
+/// Runs the TLS handshake, if the client begins one. Returns `None` if the client is rejected.
+async fn negotiate(tls: Arc<TlsListener>, accepted: Accepted) -> Option<Accepted> {
+    let Accepted { io, peer, certificate, mut permit } = accepted;
+    match tls.negotiate(io, peer).await {
+        Negotiated::Tls(io, certificate) => Some(Accepted { io, peer, certificate, permit }),
+        Negotiated::Plaintext(io, counted) => {
+            permit._plaintext = Some(counted);
+            Some(Accepted { io, peer, certificate, permit })
+        }
+        Negotiated::NeedsTls(io) => {
+            plaintext::reject(tls.name(), io).await;
+            None
+        }
+        Negotiated::Closed => None,
     }
 }

@@ -198,6 +198,8 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     let mut documented = documented();
     // This one has a sample only after a Kafka request. `kafka::wire` checks it.
     assert!(documented.remove("tidelog_kafka_requests_total"));
+    // These have samples only with TLS. `tls` checks them.
+    documented.retain(|name| !name.starts_with("tidelog_tls_"));
     assert!(documented.len() > 50);
     assert_eq!(documented.iter().filter(is_shown).collect::<Vec<_>>(), Vec::<&String>::new());
 

@@ -54,6 +54,14 @@ pub enum StartError {
         /// The operating system's error.
         source: io::Error,
     },
+    /// A listener's certificate, key or CA file cannot be used.
+    #[error("listener.{endpoint}.tls: {problem}")]
+    Tls {
+        /// The listener.
+        endpoint: Endpoint,
+        /// The file, and what is wrong with it.
+        problem: String,
+    },
 }
 
 /// Why a running broker stopped by itself.

@@ -186,7 +186,7 @@ async fn send_command(
     let mut problem = "no seeds are configured".to_owned();
     for seed in &config.seeds {
         let request = CommandRequest { command: command.encode().into(), forward: true };
-        let response = match peers.call(&seed.to_string(), &request, COMMAND_TIMEOUT).await {
+        let response = match peers.call(&seed.to_string(), None, &request, COMMAND_TIMEOUT).await {
             Ok(response) => response,
             Err(err) => {
                 problem = format!("{seed}: {err}");

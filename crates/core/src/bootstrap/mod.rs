@@ -22,10 +22,10 @@ use self::error::StartError;
 use self::formation::{Bootstrapped, FormationError, bootstrap};
 use self::handshake::Handshake;
 use self::identity::{Identity, IdentityError};
-use crate::Core;
 use crate::auth::Authorizer;
 use crate::config::{Config, Settings};
 use crate::environment::{Environment, create_dir_all};
+use crate::{Core, Tls};
 
 /// An open data directory. It stays locked until this is dropped.
 #[derive(Debug)]
@@ -51,6 +51,7 @@ impl DataDir {
         mut config: Settings,
         env: Environment,
         authorizer: Arc<dyn Authorizer>,
+        tls: Tls,
     ) -> BoxFuture<'_, Result<Arc<Core>, StartError>> {
         Box::pin(async move {
             let mut identity = self.identity.clone();
@@ -60,7 +61,7 @@ impl DataDir {
                 }
                 config.broker_id = identity.as_ref().map(|identity| identity.node().broker.0);
             }
-            Ok(Core::new(config, env, identity, authorizer))
+            Ok(Core::new(config, env, identity, authorizer, tls))
         })
     }
 }

@@ -44,7 +44,15 @@ impl Core {
         self: Arc<Self>,
         advertised: Vec<(Endpoint, HostPort)>,
     ) -> BoxFuture<'static, Result<(), RunError>> {
-        Box::pin(run(self, advertised))
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                ended = run(Arc::clone(&self), advertised) => ended,
+                // Reload from the start: an invalid certificate may be what keeps the broker from
+                // finding its cluster.
+                () = self.tls.keep_reloading(&self.env) => unreachable!("it reloads forever"),
+            }
+        })
     }
 }
 
@@ -157,6 +165,7 @@ async fn open_cluster(
     registry::check_level_not_newer(&metadata.view().borrow(), handshake.levels(), config.broker())
         .map_err(RunError::Refused)?;
     handshake.follow(metadata.view());
+    core.tls.revocations.follow(metadata.view());
     if config.seeds.is_empty() && metadata.raft_status().last.is_none() {
         // The metadata log is empty, so the cluster may not have formed yet. Report the cluster id
         // in handshakes without catching up first, like a broker that has just joined. The other

@@ -6,6 +6,7 @@ use crate::limits;
 pub(super) fn check(config: &Settings) -> Result<(), ConfigError> {
     let problem = members(config)
         .or_else(|| listeners(config))
+        .or_else(|| config.tls.problem())
         .or_else(|| limits_of(config))
         .or_else(|| timings(config));
     problem

@@ -1,7 +1,7 @@
 //! The table of config keys, with the type, bounds and description of each.
 
-use super::Settings;
 use super::values::{Value, within};
+use super::{ClientAuth, Settings, TlsMode};
 
 /// A config key.
 pub(super) struct Key {
@@ -102,18 +102,56 @@ keys! {
     "The address on which the broker serves clients. Clients must be able to reach it."
     "listener.client.advertised": Option<HostPort> = listener.client.advertised;
     "The address that clients are told to connect to. Defaults to `bind`. If it is wrong, clients can bootstrap but cannot reach the other brokers."
+    "listener.client.tls.mode": TlsMode = tls.client.mode;
+    "Whether the listener uses [TLS](security.md). `accept` and `prefer` allow both TLS and plaintext on the same port, so that clients can move one at a time."
+    "listener.client.tls.cert": Option<PathBuf> = tls.client.cert;
+    "The PEM file with the listener's certificate, followed by any intermediate CAs. It must be valid for the advertised host. The broker rereads all TLS files every 10 s."
+    "listener.client.tls.key": Option<PathBuf> = tls.client.key;
+    "The PEM file with the certificate's private key, unencrypted."
+    "listener.client.tls.client_ca": Option<PathBuf> = tls.client.client_ca;
+    "The PEM file with the CAs that sign client certificates."
+    "listener.client.tls.client_auth": ClientAuth = tls.client.client_auth;
+    "Whether TLS clients need a certificate. With `optional`, a client may send none, but not an invalid one."
     "listener.internal.bind": HostPort = listener.internal.bind;
     "The address on which the broker serves other brokers. If they cannot reach it, they consider this broker dead."
     "listener.internal.advertised": Option<HostPort> = listener.internal.advertised;
     "The address that other brokers connect to. Defaults to this broker's address in `initial_brokers`, or else to `bind`. If it is wrong, the broker drops out of all its Raft groups."
+    "listener.internal.tls.mode": TlsMode = tls.internal.mode;
+    "Whether brokers use mutual TLS with each other. `accept` and `prefer` both allow incoming plaintext, but only `prefer` connects with TLS. [Change a running cluster](securing-a-cluster.md) one step at a time, or its brokers cannot reach each other."
+    "listener.internal.tls.cert": Option<PathBuf> = tls.internal.cert;
+    "The PEM file with this broker's certificate, which must name it as `tidelog://CLUSTER/broker/ID`. A broker without `broker_id` takes that id."
+    "listener.internal.tls.key": Option<PathBuf> = tls.internal.key;
+    "The PEM file with the certificate's private key, unencrypted."
+    "listener.internal.tls.client_ca": Option<PathBuf> = tls.internal.client_ca;
+    "The PEM file with the CAs that sign the brokers' certificates. Anyone who can get a broker certificate from them controls the cluster."
     "listener.http.bind": HostPort = listener.http.bind;
     "The address that serves `/metrics`, `/healthz` and `/readyz`. Anyone who can reach it can read the metrics."
     "listener.http.advertised": Option<HostPort> = listener.http.advertised;
     "The HTTP address that is advertised to monitoring tools. Defaults to `bind`."
+    "listener.http.tls.mode": TlsMode = tls.http.mode;
+    "Like `listener.client.tls.mode`, for the HTTP listener."
+    "listener.http.tls.cert": Option<PathBuf> = tls.http.cert;
+    "Like `listener.client.tls.cert`, for the HTTP listener."
+    "listener.http.tls.key": Option<PathBuf> = tls.http.key;
+    "Like `listener.client.tls.key`, for the HTTP listener."
+    "listener.http.tls.client_ca": Option<PathBuf> = tls.http.client_ca;
+    "Like `listener.client.tls.client_ca`, for the HTTP listener."
+    "listener.http.tls.client_auth": ClientAuth = tls.http.client_auth;
+    "Like `listener.client.tls.client_auth`, for the HTTP listener."
     "listener.kafka.bind": Option<HostPort> = kafka.bind;
     "The address on which the broker serves [Kafka clients](kafka.md). Without it, the Kafka listener is off. Set it on all brokers or on none."
     "listener.kafka.advertised": Option<HostPort> = kafka.advertised;
     "The address that Kafka clients are told to connect to. Defaults to `bind`. If it is wrong, clients can bootstrap but cannot produce or consume."
+    "listener.kafka.tls.mode": TlsMode = tls.kafka.mode;
+    "Like `listener.client.tls.mode`, for the Kafka listener."
+    "listener.kafka.tls.cert": Option<PathBuf> = tls.kafka.cert;
+    "Like `listener.client.tls.cert`, for the Kafka listener."
+    "listener.kafka.tls.key": Option<PathBuf> = tls.kafka.key;
+    "Like `listener.client.tls.key`, for the Kafka listener."
+    "listener.kafka.tls.client_ca": Option<PathBuf> = tls.kafka.client_ca;
+    "Like `listener.client.tls.client_ca`, for the Kafka listener."
+    "listener.kafka.tls.client_auth": ClientAuth = tls.kafka.client_auth;
+    "Like `listener.client.tls.client_auth`, for the Kafka listener."
     "limits.in_flight_bytes": ByteSize = limits.in_flight_bytes in "1MiB" to "64GiB";
     "The memory for produced batches that are waiting for an ack, across all partitions. When it is full, producers are told to back off. A higher value uses more memory."
     "limits.in_flight_bytes_per_partition": ByteSize = limits.in_flight_bytes_per_partition in "1MiB" to "64GiB";

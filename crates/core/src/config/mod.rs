@@ -11,6 +11,7 @@ mod load;
 mod reference;
 mod settings;
 mod text;
+mod tls;
 mod units;
 mod values;
 mod variables;
@@ -27,12 +28,13 @@ pub use load::ConfigError;
 pub use reference::reference;
 pub use settings::{KafkaConfig, Settings};
 pub use text::{TextReader, expand_home, read_text, read_text_from};
+pub use tls::{ClientAuth, ListenerTls, TlsConfig, TlsMode};
 pub use units::{DURATION_UNITS, SIZE_UNITS, UnitError, parse_duration, parse_size};
 pub use values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span};
 pub use variables::{UnknownVariable, unknown_variables};
 
 /// A broker's configuration. `docs/config.md` describes each key in detail. [`Settings`] adds the
-/// Kafka listener.
+/// Kafka listener and TLS.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Config {
     /// The broker's id, unique in the cluster. If a joining broker has none, the cluster assigns
@@ -255,7 +257,7 @@ impl Default for Config {
 
 impl Config {
     /// Reads `path` and the `TIDELOG_*` variables in `environment`, and validates the result.
-    /// The Kafka keys are validated and then dropped: use [`Settings::load`] to keep them.
+    /// The Kafka and TLS keys are validated and then dropped: use [`Settings::load`] to keep them.
     ///
     /// # Errors
     /// When the file cannot be read, or a key or value is invalid.

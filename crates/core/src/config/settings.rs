@@ -5,7 +5,9 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use super::{Config, ConfigError, HostPort, ListenerConfig, Span, check, load};
+use super::{
+    Config, ConfigError, HostPort, ListenerConfig, ListenerTls, Span, TlsConfig, check, load,
+};
 
 /// Every key of `docs/config.md`. It dereferences to [`Config`].
 ///
@@ -14,10 +16,12 @@ use super::{Config, ConfigError, HostPort, ListenerConfig, Span, check, load};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {
-    /// All keys other than the Kafka keys.
+    /// All keys other than the Kafka and TLS keys.
     pub config: Config,
     /// The keys in `listener.kafka` and `kafka`.
     pub kafka: KafkaConfig,
+    /// The keys in the `tls` section of each listener.
+    pub tls: TlsConfig,
 }
 
 /// The Kafka listener, and the defaults for its clients.
@@ -81,8 +85,8 @@ impl Settings {
         check::check(self)
     }
 
-    /// Formats the effective configuration as a file that [`Settings::load`] accepts. The Kafka
-    /// sections are left out if none of their keys is set.
+    /// Formats the effective configuration as a file that [`Settings::load`] accepts. The Kafka and
+    /// TLS sections are left out if none of their keys is set.
     #[must_use]
     pub fn print(&self) -> String {
         fn section(name: &str, value: &impl Serialize) -> String {
@@ -91,6 +95,11 @@ impl Settings {
         }
         let mut text = self.config.print();
         text.extend(self.kafka.listener().map(|listener| section("listener.kafka", &listener)));
+        for (name, tls) in self.tls.listeners() {
+            if *tls != ListenerTls::default() {
+                text += &section(&format!("listener.{name}.tls"), tls);
+            }
+        }
         if self.kafka != KafkaConfig::default() {
             text += &section("kafka", &self.kafka);
         }

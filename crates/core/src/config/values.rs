@@ -337,6 +337,8 @@ macro_rules! words {
     };
 }
 
+pub(super) use words;
+
 words! {
     /// The format of log lines.
     LogFormat: "`text` or `json`" {

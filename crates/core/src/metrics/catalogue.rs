@@ -67,6 +67,12 @@ families! {
         KAFKA_REQUESTS: Counter "tidelog_kafka_requests_total" ["api"], "Kafka requests, by API. Their records and errors count in the produce and fetch metrics.";
         KAFKA_REJECTED: Counter "tidelog_kafka_rejected_requests_total" [], "Kafka requests that were malformed, truncated, too large or unsupported. Each closed its connection.";
     }
+    "TLS" {
+        TLS_EXPIRY: Gauge "tidelog_tls_certificate_expiry_timestamp_seconds" ["listener"], "When the listener's certificate expires, in seconds since 1970. Listeners whose tls.mode is off have no TLS metrics.";
+        TLS_RELOAD_FAILED: Gauge "tidelog_tls_reload_failed" ["listener"], "1 while the listener's certificate files are unusable. The listener keeps its previous certificates, but the broker could not restart.";
+        TLS_REJECTED: Counter "tidelog_tls_rejected_connections_total" ["listener"], "Connections whose TLS handshake failed, or that used plaintext although tls.mode is require.";
+        TLS_PLAINTEXT: Gauge "tidelog_tls_plaintext_connections" ["listener"], "Open plaintext connections, which would be rejected if tls.mode were require.";
+    }
     "Consumer groups" {
         CONSUMER_GROUPS: Gauge "tidelog_consumer_groups" [], "Consumer groups that this broker coordinates, including those that get no metrics of their own because there are too many groups.";
         GROUP_MEMBERS: Gauge "tidelog_group_members" ["group"], "Members of the group.";

@@ -61,6 +61,11 @@ pub(crate) struct Traffic {
 pub(crate) struct Gauge(AtomicU64);
 
 impl Gauge {
+    /// Counts one more, without a limit, until the guard is dropped.
+    pub(crate) fn count(self: &Arc<Self>) -> GaugeGuard {
+        self.admit(usize::MAX, "").expect("the gauge has no limit")
+    }
+
     /// Increments the gauge until the guard is dropped. At `max`, rejects the call.
     pub(crate) fn admit(self: &Arc<Self>, max: usize, what: &str) -> Result<GaugeGuard, Error> {
         let increment = |value: u64| (value < max as u64).then_some(value + 1);

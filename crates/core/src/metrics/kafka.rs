@@ -21,7 +21,7 @@ pub struct KafkaCounters {
 impl KafkaCounters {
     /// Counts a connection as open until the guard is dropped.
     pub fn open_connection(&self) -> GaugeGuard {
-        self.connections.admit(usize::MAX, "connections").expect("the gauge has no limit")
+        self.connections.count()
     }
 
     /// Counts a request of the API with this name.

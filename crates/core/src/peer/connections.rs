@@ -1,12 +1,13 @@
 //! Connections to the other brokers' internal listeners, for forwarded calls.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tidelog_raft::Connector;
+use tidelog_types::BrokerId;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -42,7 +43,7 @@ const _: () = assert!(
 #[derive(Debug)]
 pub(crate) struct Peers {
     connector: Arc<dyn Connector>,
-    links: Mutex<BTreeMap<String, Links>>,
+    links: Mutex<BTreeMap<(String, Option<BrokerId>), Links>>,
 }
 
 /// The connections to one address.
@@ -60,17 +61,21 @@ impl Peers {
     }
 
     /// A connection to `address`. Long polls use separate connections, in round-robin order.
-    pub(super) fn channel(&self, address: &str, is_long_poll: bool) -> io::Result<Channel> {
+    pub(super) fn channel(
+        &self,
+        address: &str,
+        broker: Option<BrokerId>,
+        is_long_poll: bool,
+    ) -> io::Result<Channel> {
         let mut all = self.links.locked();
-        if !all.contains_key(address) {
-            let long_polls = (0..LONG_POLL_CONNECTIONS).map(|_| self.open(address));
-            let long_polls = long_polls.collect::<io::Result<_>>()?;
-            all.insert(
-                address.to_owned(),
-                Links { short: self.open(address)?, long_polls, turn: 0 },
-            );
-        }
-        let links = all.get_mut(address).expect("inserted above");
+        let links = match all.entry((address.to_owned(), broker)) {
+            Entry::Occupied(links) => links.into_mut(),
+            Entry::Vacant(slot) => {
+                let long_polls = (0..LONG_POLL_CONNECTIONS).map(|_| self.open(address, broker));
+                let long_polls = long_polls.collect::<io::Result<_>>()?;
+                slot.insert(Links { short: self.open(address, broker)?, long_polls, turn: 0 })
+            }
+        };
         if !is_long_poll {
             return Ok(links.short.clone());
         }
@@ -80,10 +85,10 @@ impl Peers {
 
     /// Drops the connections to addresses that no longer belong to a broker.
     pub(crate) fn retain(&self, known: impl Fn(&str) -> bool) {
-        self.links.locked().retain(|address, _| known(address));
+        self.links.locked().retain(|(address, _), _| known(address));
     }
 
-    fn open(&self, address: &str) -> io::Result<Channel> {
+    fn open(&self, address: &str, broker: Option<BrokerId>) -> io::Result<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|err| io::Error::new(io::ErrorKind::InvalidInput, err))?
             .http2_keep_alive_interval(PING_INTERVAL)
@@ -97,7 +102,9 @@ impl Peers {
         let dial = tower::service_fn(move |_| {
             let (connector, address) = (Arc::clone(&connector), address.clone());
             async move {
-                connect_fresh(move || connector.connect(address.clone())).await.map(TokioIo::new)
+                connect_fresh(move || connector.connect_to(address.clone(), broker))
+                    .await
+                    .map(TokioIo::new)
             }
         });
         Ok(endpoint.connect_with_connector_lazy(dial))

@@ -8,10 +8,11 @@ use tidelog_proto::v1::controller_service_server::ControllerService;
 use tidelog_proto::v1::{CommandRequest, CommandResponse, Error};
 use tidelog_raft::{CommandError, Metadata};
 use tidelog_state::metadata::{Command, encode_reply};
-use tidelog_types::{ErrorCode, LogIndex};
+use tidelog_types::{BrokerId, ErrorCode, LogIndex};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use super::admission;
 use crate::{Core, invalid};
 
 /// The timeout for a request that is forwarded to the controller.
@@ -27,9 +28,16 @@ impl ControllerService for Controller {
         &self,
         request: Request<CommandRequest>,
     ) -> Result<Response<CommandResponse>, Status> {
+        let caller = admission::caller(request.extensions());
         let (cluster, request) = (self.0.cluster()?, request.into_inner());
         if !request.command.is_empty() {
-            Command::decode(&request.command).map_err(|err| invalid(err.to_string()))?;
+            let command =
+                Command::decode(&request.command).map_err(|err| invalid(err.to_string()))?;
+            // Only a joining broker asks for forwarding. The seed checks it, because the controller
+            // sees only the seed's certificate.
+            if let Some(caller) = caller.filter(|_| request.forward) {
+                check_joins_as(caller, &command)?;
+            }
         }
         if request.forward {
             let (request, deadline) =
@@ -44,6 +52,17 @@ impl ControllerService for Controller {
             _ => Error::new(ErrorCode::RequestTimedOut, err.to_string()),
         })?;
         Ok(Response::new(response))
+    }
+}
+
+/// Checks that a joining broker uses the id in its certificate.
+fn check_joins_as(caller: BrokerId, command: &Command) -> Result<(), Status> {
+    match command {
+        Command::RenewBroker { broker, .. } if *broker == caller => Ok(()),
+        Command::RegisterBroker { broker } if broker.id == caller => Ok(()),
+        _ => Err(Status::permission_denied(format!(
+            "the caller's certificate names broker {caller}, so it can join only under that id"
+        ))),
     }
 }
 

@@ -99,19 +99,21 @@ impl Cluster {
     ) -> Result<R::Response, ForwardError> {
         let unknown = || ForwardError::NotSent(format!("broker {to} has no known address"));
         let address = self.address(to, Endpoint::Internal).ok_or_else(unknown)?;
-        self.peers.call(&address, request, timeout).await
+        self.peers.call(&address, Some(to), request, timeout).await
     }
 }
 
 impl Peers {
-    /// Sends `request` to the internal listener at `address`.
+    /// Sends `request` to the internal listener at `address`. With TLS, it is sent only to
+    /// `broker`, or to any broker of the cluster for `None`.
     pub(crate) async fn call<R: Rpc>(
         &self,
         address: &str,
+        broker: Option<BrokerId>,
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, ForwardError> {
-        let channel = self.channel(address, request.is_long_poll());
+        let channel = self.channel(address, broker, request.is_long_poll());
         let channel = channel.map_err(|err| ForwardError::NotSent(err.to_string()))?;
         let response = exchange(channel, R::PATH, request.encode_to_vec().into(), timeout).await?;
         R::Response::decode(response).map_err(|err| ForwardError::Lost(err.to_string()))

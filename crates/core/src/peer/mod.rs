@@ -4,6 +4,7 @@
 //! serves two services that only brokers call: `RaftService` and `controller`. A forwarded client request
 //! arrives at the ordinary public service on the internal listener.
 
+mod admission;
 pub(crate) mod connections;
 pub(crate) mod controller;
 pub(crate) mod forward;
@@ -28,13 +29,21 @@ impl Core {
     pub fn add_peer_services(self: &Arc<Self>, routes: Routes) -> Routes {
         // The Raft service is replaced when the Raft node starts, so each call looks up the current
         // one.
-        let (for_exchange, for_others) = (self.raft.subscribe(), self.raft.subscribe());
-        let exchange = EXCHANGE.served_by(RAFT_MESSAGE_BYTES_MAX, move |requests| {
-            let server = for_exchange.borrow().clone();
-            async move { server.serve_exchange(requests).await }
+        let current = self.raft.subscribe();
+        let server = move |request: &Request<_>| {
+            current.borrow().clone().for_caller(admission::caller(request.extensions()))
+        };
+        let for_exchange = server.clone();
+        let exchange = tower::service_fn(move |request: Request<_>| {
+            let server = for_exchange(&request);
+            let serve = move |requests| {
+                let server = server.clone();
+                async move { server.serve_exchange(requests).await }
+            };
+            EXCHANGE.served_by(RAFT_MESSAGE_BYTES_MAX, serve).oneshot(request)
         });
         let raft = tower::service_fn(move |request: Request<_>| {
-            RaftServiceServer::new(for_others.borrow().clone())
+            RaftServiceServer::new(server(&request))
                 .max_decoding_message_size(RAFT_MESSAGE_BYTES_MAX)
                 .max_encoding_message_size(RAFT_MESSAGE_BYTES_MAX)
                 .oneshot(request.map(Body::new))

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::{fmt, io};
 
+use tidelog_types::BrokerId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -22,6 +23,12 @@ pub type Dial = Pin<Box<dyn Future<Output = io::Result<BoxedIo>> + Send>>;
 pub trait Connector: Send + Sync + fmt::Debug + 'static {
     /// Connects to `address`, a `host:port`.
     fn connect(&self, address: String) -> Dial;
+
+    /// Connects to `address`, where the caller expects `broker`. A connector that authenticates
+    /// brokers fails if another one responds.
+    fn connect_to(&self, address: String, _broker: Option<BrokerId>) -> Dial {
+        self.connect(address)
+    }
 }
 
 /// Connects over TCP with `TCP_NODELAY`.

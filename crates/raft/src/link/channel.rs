@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Mutex;
 
 use hyper_util::rt::TokioIo;
+use tidelog_types::BrokerId;
 use tonic::transport::{Channel, Endpoint};
 
 use super::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
@@ -14,8 +15,12 @@ use crate::environment::connector::Connector;
 ///
 /// # Errors
 /// The connection fails. `ConnectionRefused` distinguishes a dead process from a slow one.
-pub(super) async fn open(connector: &dyn Connector, address: &str) -> io::Result<Channel> {
-    let io = connector.connect(address.to_owned()).await?;
+pub(super) async fn open(
+    connector: &dyn Connector,
+    address: &str,
+    broker: Option<BrokerId>,
+) -> io::Result<Channel> {
+    let io = connector.connect_to(address.to_owned(), broker).await?;
     let once = Mutex::new(Some(io));
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|err| io::Error::new(io::ErrorKind::InvalidInput, err))?

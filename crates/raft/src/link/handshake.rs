@@ -54,9 +54,11 @@ pub async fn handshake(
         incarnation: me.incarnation.map_or(0, |incarnation| incarnation.0),
     };
     let ask = async {
-        let channel = channel::open(connector, address).await?;
+        let channel = channel::open(connector, address, None).await?;
         let response = RaftServiceClient::new(channel).introduce(request).await;
-        response.map(tonic::Response::into_inner).map_err(io::Error::other)
+        response
+            .map(tonic::Response::into_inner)
+            .map_err(|status| io::Error::other(status.message().to_owned()))
     };
     let response = timeout(TIMEOUT, ask).await.map_err(|_| {
         io::Error::new(io::ErrorKind::TimedOut, "the broker did not respond within 1 s")

@@ -269,7 +269,7 @@ impl Peer {
         connector: &dyn Connector,
         address: &str,
     ) -> Result<Connection, DialError> {
-        let channel = channel::open(connector, address).await?;
+        let channel = channel::open(connector, address, Some(self.node.broker)).await?;
         let appends = Session::open(channel.clone(), self.hello.clone());
         let control = Session::open(channel.clone(), self.hello.clone());
         let (appends, control) = futures_util::future::try_join(appends, control).await?;

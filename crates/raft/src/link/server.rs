@@ -13,7 +13,7 @@ use openraft::raft::{
 use tidelog_log::{Checkpoint, Log};
 use tidelog_proto::v1::raft_service_server::RaftService;
 use tidelog_proto::v1::{self, ExchangeResponse, RaftResponse};
-use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp};
+use tidelog_types::{BrokerId, LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
@@ -146,6 +146,8 @@ pub struct RaftServer {
     stopped: watch::Receiver<bool>,
     /// Limits concurrent `ReadLog` calls.
     log_reads: Arc<Semaphore>,
+    /// The broker that the caller has proven to be, if its connection is authenticated.
+    caller: Option<BrokerId>,
 }
 
 impl RaftServer {
@@ -154,7 +156,7 @@ impl RaftServer {
     #[must_use]
     pub fn unformed(introduce: Arc<dyn Introduce>) -> Self {
         let (stopped, log_reads) = (watch::channel(false).1, Arc::new(Semaphore::new(0)));
-        Self { node: None, introduce, run: 0, stopped, log_reads }
+        Self { node: None, introduce, run: 0, stopped, log_reads, caller: None }
     }
 
     pub(crate) fn new(
@@ -166,7 +168,30 @@ impl RaftServer {
         stopped: watch::Receiver<bool>,
     ) -> Self {
         let log_reads = Arc::new(Semaphore::new(LOG_READS_MAX));
-        Self { node: Some((me, cluster_id, groups)), introduce, run, stopped, log_reads }
+        Self {
+            node: Some((me, cluster_id, groups)),
+            introduce,
+            run,
+            stopped,
+            log_reads,
+            caller: None,
+        }
+    }
+
+    /// Returns the service for a caller that has proven to be broker `caller`. It rejects requests
+    /// that claim to come from another broker. `None` means that nothing was proven.
+    #[must_use]
+    pub fn for_caller(self, caller: Option<BrokerId>) -> Self {
+        Self { caller, ..self }
+    }
+
+    fn check_caller(&self, claimed: BrokerId) -> Result<(), Status> {
+        match self.caller.filter(|caller| *caller != claimed) {
+            Some(caller) => Err(Status::permission_denied(format!(
+                "the caller claims to be broker {claimed}, but its certificate names broker {caller}"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Serves one `Exchange` call, the long-lived gRPC stream on which a peer sends the Raft
@@ -226,6 +251,8 @@ impl RaftServer {
                 "the calling broker did not identify itself in its first message",
             )
         })?;
+        let from = NodeId::from_u64(hello.from);
+        self.check_caller(from.broker)?;
         let Some((me, cluster_id, groups)) = &self.node else {
             return Err(Status::unavailable("this broker has not joined a cluster yet"));
         };
@@ -244,7 +271,6 @@ impl RaftServer {
                 NodeId::from_u64(hello.to)
             )));
         }
-        let from = NodeId::from_u64(hello.from);
         if groups.peers().fence.is_fenced(from) {
             let mut status = Status::permission_denied(format!(
                 "broker {} was declared lost for good and cannot rejoin the cluster with its old data",
@@ -269,6 +295,7 @@ impl RaftService for RaftServer {
         &self,
         request: Request<v1::IntroduceRequest>,
     ) -> Result<Response<v1::IntroduceResponse>, Status> {
+        self.check_caller(BrokerId(request.get_ref().broker_id))?;
         Ok(Response::new(self.introduce.introduce(request.get_ref())))
     }
 

@@ -14,7 +14,7 @@ use crate::api::Session;
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::core::Phase;
-use crate::limits;
+use crate::{Tls, limits};
 
 /// A follower that lags by more log entries than this makes its partition under-replicated.
 const LAG_ENTRIES_MAX: u64 = 10_000;
@@ -64,7 +64,7 @@ impl Session {
                 unavailable("the cluster is forming".to_owned())
             }
             Phase::Running(cluster) => {
-                let health = health_of(&cluster).await;
+                let health = with_tls_problems(health_of(&cluster).await, &self.core.tls);
                 self.with_outages(&cluster, health).await
             }
         })
@@ -143,6 +143,19 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
         one_way_links: one_way,
         ..ClusterHealthResponse::default()
     }
+}
+
+/// Reports the cluster as degraded if this broker cannot reload its certificates.
+fn with_tls_problems(mut health: ClusterHealthResponse, tls: &Tls) -> ClusterHealthResponse {
+    for (name, problem) in tls.listeners().filter_map(|it| Some((it.name(), it.problem()?))) {
+        let broker = health.broker_id;
+        health.summary +=
+            &format!("; broker {broker} cannot reload listener.{name}.tls: {problem}");
+        if health.status() == HealthStatus::Healthy {
+            health.set_status(HealthStatus::Degraded);
+        }
+    }
+    health
 }
 
 /// The part of the summary that says which brokers cannot connect to which. It is empty if all

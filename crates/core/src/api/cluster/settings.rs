@@ -16,8 +16,11 @@ impl Session {
         _: DescribeConfigurationRequest,
     ) -> Result<DescribeConfigurationResponse, Error> {
         self.authorize(Operation::Describe, Resource::Cluster)?;
-        let settings =
-            Settings { config: self.core.config.clone(), kafka: self.core.kafka.clone() };
+        let settings = Settings {
+            config: self.core.config.clone(),
+            kafka: self.core.kafka.clone(),
+            tls: self.core.tls_config.clone(),
+        };
         let (broker_id, toml) = (settings.broker().0, settings.print());
         Ok(DescribeConfigurationResponse { broker_id, toml })
     }
