@@ -106,8 +106,8 @@ impl Broker {
         Self::builder(config, env).start()
     }
 
-    /// Returns a builder, for a broker that needs more than a [`Config`]: a Kafka listener, which
-    /// is configured in [`Settings`], or an authorizer.
+    /// Returns a builder, for a broker that needs more than a [`Config`]: an authorizer, or the Kafka
+    /// listener or TLS, which are configured in [`Settings`].
     pub fn builder(config: impl Into<Settings>, env: Environment) -> Builder {
         Builder { config: config.into(), env, authorizer: Arc::new(AllowAll) }
     }

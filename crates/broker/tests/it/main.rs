@@ -18,6 +18,7 @@ mod raw;
 mod records;
 mod structured;
 mod subscribe;
+mod tls;
 mod topics;
 mod unanswered;
 mod upgrades;

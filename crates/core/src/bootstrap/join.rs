@@ -30,6 +30,7 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::environment::Environment;
 use crate::peer::connections::Peers;
+use crate::peer::forward::ForwardError;
 use tidelog_proto::v1::CommandRequest;
 
 /// The timeout for a metadata command that a joining broker sends to the controller through one of
@@ -188,6 +189,11 @@ async fn send_command(
         let request = CommandRequest { command: command.encode().into(), forward: true };
         let response = match peers.call(&seed.to_string(), None, &request, COMMAND_TIMEOUT).await {
             Ok(response) => response,
+            Err(ForwardError::Rejected(error))
+                if error.error_code() == Ok(ErrorCode::ClusterAuthorizationFailed) =>
+            {
+                return Err(CommandFailure::Refused(error.message));
+            }
             Err(err) => {
                 problem = format!("{seed}: {err}");
                 continue;

@@ -127,3 +127,46 @@ impl ClientAuth {
         *self == Self::None
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{ConfigError, Settings};
+
+    fn load(keys: &str) -> Result<Settings, ConfigError> {
+        let base = "BROKER_ID=1 DATA_DIR=d INITIAL_BROKERS=1@h:7171".split(' ').map(str::to_owned);
+        let keys = keys.split(' ').map(|pair| format!("LISTENER_{pair}"));
+        let variable = |pair: String| {
+            let (name, value) = pair.split_once('=').unwrap();
+            (format!("TIDELOG_{name}"), value.to_owned())
+        };
+        Settings::load(None, base.chain(keys).map(variable))
+    }
+
+    #[test]
+    fn missing_or_ineffective_key_is_named() {
+        let http = "HTTP_TLS_MODE=require HTTP_TLS_CERT=c HTTP_TLS_KEY=k";
+        for (keys, expected) in [
+            ("HTTP_TLS_MODE=on".to_owned(), "`off`, `accept`, `prefer` or `require`"),
+            ("KAFKA_TLS_MODE=accept".to_owned(), "listener.kafka.tls.cert is missing"),
+            ("CLIENT_TLS_MODE=accept CLIENT_TLS_CERT=c".to_owned(), "client.tls.key is missing"),
+            (http.replace("HTTP", "INTERNAL"), "listener.internal.tls.client_ca is missing"),
+            (format!("{http} HTTP_TLS_CLIENT_AUTH=required"), "http.tls.client_ca is missing"),
+            (format!("{http} HTTP_TLS_CLIENT_CA=ca"), "http.tls.client_ca has no effect"),
+        ] {
+            let problem = load(&keys).unwrap_err().problem;
+            assert!(problem.contains(expected), "{problem}");
+        }
+    }
+
+    #[test]
+    fn printed_settings_load_again() {
+        let client =
+            "CLIENT_TLS_MODE=prefer CLIENT_TLS_CERT=c CLIENT_TLS_KEY=k CLIENT_TLS_CLIENT_CA=a";
+        let internal = client.replace("CLIENT_TLS", "INTERNAL_TLS");
+        let settings =
+            load(&format!("{client} {internal} CLIENT_TLS_CLIENT_AUTH=optional")).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, settings.print()).unwrap();
+        assert_eq!(Settings::load(Some(file.path()), std::iter::empty()), Ok(settings));
+    }
+}

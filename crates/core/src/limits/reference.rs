@@ -116,7 +116,7 @@ fn rows() -> Vec<Row> {
         row("HTTP/2 frame", size(FRAME_BYTES_MAX as usize), "the connection is closed"),
         row("size of request headers", size(HEADERS_BYTES_MAX as usize), "the call is rejected"),
         row(
-            "time to start the HTTP/2 handshake",
+            "time for the TLS handshake, and again to start the HTTP/2 handshake",
             time(HANDSHAKE_TIMEOUT),
             "the connection is closed",
         ),
@@ -404,6 +404,7 @@ These limits bound a broker's memory. The maximum is the sum of:
 - `storage.tail_cache`, and {} for entries that wait for a slow disk
 - {IN_FLIGHT_COPIES} x `limits.in_flight_bytes`, {FETCH_COPIES} x `limits.fetch_bytes` and `limits.receive_bytes`
 - an HTTP/2 window or Kafka buffers of {} for each of `limits.connections`
+- {} more for each of `limits.connections`, if the client or Kafka listener accepts TLS
 - {} for each of `limits.calls`, and {} for each of `limits.fetch_streams`
 - {} for decompression, and {} for subscriptions
 - `storage.compact_keys` and {} for compaction
@@ -425,6 +426,7 @@ file that has unsynced writes before it closes it, so a low limit costs throughp
         size(MEMORY_BASE),
         size(UNFLUSHED_BYTES_MAX),
         size(CONNECTION_WINDOW_BYTES.into()),
+        size(tidelog_tls::CONNECTION_BYTES as u64),
         size(CALL_BYTES),
         size(FETCH_STREAM_BYTES),
         size(decompressed_bytes(&Config::default())),

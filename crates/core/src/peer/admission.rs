@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, ErrorCode};
 use tokio::time::sleep;
 use tonic::Status;
 use tonic::codegen::http::Extensions;
 
-use crate::Core;
 use crate::tls::PeerCertificate;
+use crate::{Core, Error};
 
 /// The only method that a removed broker may call. The response tells it that it was removed.
 const HANDSHAKE_PATH: &str = "/tidelog.v1.RaftService/Introduce";
@@ -27,9 +27,7 @@ impl Core {
     pub fn admit_peer(&self, path: &str, extensions: &Extensions) -> Result<(), Status> {
         let certificate = extensions.get::<PeerCertificate>().and_then(|it| it.0.as_ref());
         match certificate.filter(|_| path != HANDSHAKE_PATH) {
-            Some(certificate) => {
-                self.tls.revocations.check(certificate).map_err(Status::permission_denied)
-            }
+            Some(certificate) => self.tls.revocations.check(certificate).map_err(denied),
             None => Ok(()),
         }
     }
@@ -46,6 +44,11 @@ impl Core {
             sleep(REVOCATION_GRACE).await;
         })
     }
+}
+
+/// The error for a broker whose certificate does not allow its call.
+pub(super) fn denied(reason: String) -> Status {
+    Error::new(ErrorCode::ClusterAuthorizationFailed, reason).into()
 }
 
 /// The broker that the caller's certificate names, or `None` on a plaintext connection.

@@ -60,7 +60,7 @@ fn check_joins_as(caller: BrokerId, command: &Command) -> Result<(), Status> {
     match command {
         Command::RenewBroker { broker, .. } if *broker == caller => Ok(()),
         Command::RegisterBroker { broker } if broker.id == caller => Ok(()),
-        _ => Err(Status::permission_denied(format!(
+        _ => Err(admission::denied(format!(
             "the caller's certificate names broker {caller}, so it can join only under that id"
         ))),
     }

@@ -16,3 +16,4 @@ mod metadata_scripts;
 mod model;
 mod partition_scripts;
 mod plan;
+mod removal_times;
