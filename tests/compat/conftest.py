@@ -68,7 +68,7 @@ def cli(cluster: Cluster) -> Cli:
 
 @pytest.fixture
 def rdkafka(cluster: Cluster) -> Iterator[Rdkafka]:
-    with closing(Rdkafka(cluster.bootstrap)) as clients:
+    with closing(Rdkafka(cluster.bootstrap, cluster.client_config)) as clients:
         yield clients
 
 

@@ -21,6 +21,8 @@ class Cluster(ABC):
         self.addresses = self._allocate_addresses()
         self.bootstrap = ",".join(self.addresses.values())
         self.brokers: dict[int, Process] = {}
+        # What librdkafka needs in order to connect, besides the addresses.
+        self.client_config: dict[str, str] = {}
 
     def __enter__(self) -> Self:
         try:
@@ -45,7 +47,8 @@ class Cluster(ABC):
     def wait_until_healthy(self) -> None:
         """Waits until every broker lists all brokers, and all replicas as in sync."""
         for broker, process in self.brokers.items():
-            admin = AdminClient({"bootstrap.servers": self.addresses[broker], "log_level": 0})
+            config = {"bootstrap.servers": self.addresses[broker], "log_level": 0}
+            admin = AdminClient({**config, **self.client_config})
             process.wait_until(
                 lambda admin=admin: self._is_complete(admin), "a healthy cluster", 2 * TIMEOUT_S
             )
@@ -79,27 +82,37 @@ class Tidelog(Cluster):
     def __init__(self, folder: Path, binary: Path) -> None:
         super().__init__(folder, 3)
         self.binary = binary
-        self._grpc = self._allocate_addresses()
-        self._internal = self._allocate_addresses()
-        self.cli = Cli(binary, ",".join(self._grpc.values()))
+        self.listeners = {
+            "client": self._allocate_addresses(),
+            "internal": self._allocate_addresses(),
+            "http": self._allocate_addresses(),
+            "kafka": self.addresses,
+        }
+        self.cli = Cli(binary, ",".join(self.listeners["client"].values()))
 
     def wait_until_healthy(self) -> None:
         super().wait_until_healthy()
         # Kafka's metadata hides the coordinators, and lists a replica that is still catching up.
-        wait_until(lambda: self.cli.succeeds("cluster", "health"), "a healthy cluster")
+        wait_until(self._is_healthy, "a healthy cluster")
+
+    def _is_healthy(self) -> bool:
+        return self.cli.succeeds("cluster", "health")
 
     def _configure(self, broker: int) -> None:
-        voters = [f"{voter}@{address}" for voter, address in self._internal.items()]
-        (self.folder / f"broker{broker}.toml").write_text(f"""\
+        (self.folder / f"broker{broker}.toml").write_text(self._settings(broker))
+
+    def _settings(self, broker: int) -> str:
+        voters = [f"{voter}@{address}" for voter, address in self.listeners["internal"].items()]
+        return f"""\
 broker_id = {broker}
 data_dir = "{self._data_dir(broker)}"
 initial_brokers = {voters}
-listener.client.bind = "{self._grpc[broker]}"
-listener.internal.bind = "{self._internal[broker]}"
-listener.http.bind = "127.0.0.1:{free_port()}"
+listener.client.bind = "{self.listeners["client"][broker]}"
+listener.internal.bind = "{self.listeners["internal"][broker]}"
+listener.http.bind = "{self.listeners["http"][broker]}"
 listener.kafka.bind = "{self.addresses[broker]}"
 kafka.group_initial_rebalance_delay = "0ms"
-""")
+"""
 
     def _command(self, broker: int) -> Command:
         config = self.folder / f"broker{broker}.toml"

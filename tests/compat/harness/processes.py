@@ -95,6 +95,10 @@ class Process:
         """Returns the complete lines printed to stdout so far."""
         return self._stdout.read_text().split("\n")[:-1]
 
+    def stderr(self) -> str:
+        """Returns the text printed to stderr so far."""
+        return self._stderr.read_text(errors="replace")
+
     def send(self, line: str) -> None:
         assert self._child.stdin
         self._child.stdin.write(f"{line}\n".encode())
@@ -137,5 +141,5 @@ class Process:
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def _describe_exit(self) -> str:
-        tail = self._stderr.read_text(errors="replace")[-4000:]
+        tail = self.stderr()[-4000:]
         return f"the process exited with {self._child.returncode}; {self._stderr} ends:\n{tail}"

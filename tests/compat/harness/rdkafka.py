@@ -54,8 +54,9 @@ def to_record(message: Message) -> Record:
 class Rdkafka:
     """Creates clients of one cluster, and closes its consumers at the end of the test."""
 
-    def __init__(self, bootstrap: str) -> None:
+    def __init__(self, bootstrap: str, shared_config: Mapping[str, str] | None = None) -> None:
         self.bootstrap = bootstrap
+        self._shared_config = shared_config or {}
         self.admin = AdminClient(self._config())
         self._consumers: list[Consumer] = []
 
@@ -88,7 +89,7 @@ class Rdkafka:
     def wait_for_topic(self, topic: str, partitions: int) -> None:
         """Waits until every broker knows the topic. Metadata spreads asynchronously."""
         for address in self.bootstrap.split(","):
-            admin = AdminClient({"bootstrap.servers": address})
+            admin = AdminClient(self._config(bootstrap_servers=address))
 
             def is_known(admin: AdminClient = admin) -> bool:
                 found = admin.list_topics(timeout=TIMEOUT_S).topics.get(topic)
@@ -165,7 +166,7 @@ class Rdkafka:
 
     def _config(self, **config: object) -> dict[str, object]:
         dotted = {name.replace("_", "."): value for name, value in config.items()}
-        return {"bootstrap.servers": self.bootstrap, **dotted}
+        return {"bootstrap.servers": self.bootstrap, **self._shared_config, **dotted}
 
 
 def poll(consumer: Consumer, count: int) -> list[Message]:
