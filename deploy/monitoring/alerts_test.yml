@@ -203,3 +203,55 @@ tests:
             exp_annotations:
               summary: "Broker a:8071 keeps closing Kafka connections after bad requests"
               act: 'Its log names the client and the reason. See docs/runbook.md, "A Kafka client cannot connect".'
+
+  # The clock starts at 0. One certificate expires after 14 days and 10 minutes, and is renewed after
+  # 20 minutes. Another one expires after 90 days.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_tls_certificate_expiry_timestamp_seconds{job="tidelog",instance="a:8071",listener="kafka"}'
+        values: "1210200x19 7776000x10"
+      - series: 'tidelog_tls_certificate_expiry_timestamp_seconds{job="tidelog",instance="a:8071",listener="internal"}'
+        values: "7776000x30"
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: TidelogCertificateExpiring
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: TidelogCertificateExpiring
+        exp_alerts: &expiring
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071", listener: kafka}
+            exp_annotations:
+              summary: "The certificate of the kafka listener of broker a:8071 expires within 14 days or has expired"
+              act: 'See docs/runbook.md, "A certificate is expiring or unusable".'
+      - eval_time: 21m
+        alertname: TidelogCertificateExpiring
+        exp_alerts: []
+
+  # A certificate expires after a minute and is not renewed.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_tls_certificate_expiry_timestamp_seconds{job="tidelog",instance="a:8071",listener="kafka"}'
+        values: "60x10"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: TidelogCertificateExpiring
+        exp_alerts: *expiring
+
+  # The files of broker a stay unusable. Those of broker b are unusable only during a renewal.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_tls_reload_failed{job="tidelog",instance="a:8071",listener="client"}'
+        values: "0 1x9"
+      - series: 'tidelog_tls_reload_failed{job="tidelog",instance="b:8071",listener="client"}'
+        values: "0 1 0x8"
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: TidelogCertificateReloadFailing
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: TidelogCertificateReloadFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071", listener: client}
+            exp_annotations:
+              summary: "Broker a:8071 cannot reload the certificate files of its client listener"
+              act: 'Do not restart the broker: it would fail to start. See docs/runbook.md, "A certificate is expiring or unusable".'
