@@ -170,3 +170,21 @@ spec:
           annotations:
             summary: "Broker {{ $labels.instance }} uses more than 80% of its file descriptor limit"
             act: "Raise the limit (LimitNOFILE in the systemd unit), or spread the replicas over more brokers."
+
+    - name: tidelog-tls
+      rules:
+        - alert: TidelogCertificateExpiring
+          # Keeps firing after the certificate has expired.
+          expr: tidelog_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+          labels: {severity: ticket}
+          annotations:
+            summary: "The certificate of the {{ $labels.listener }} listener of broker {{ $labels.instance }} expires within 14 days or has expired"
+            act: 'See docs/runbook.md, "A certificate is expiring or unusable".'
+        - alert: TidelogCertificateReloadFailing
+          # A reload can fail briefly if the certificate and its key are replaced one after the other.
+          expr: tidelog_tls_reload_failed == 1
+          for: 5m
+          labels: {severity: ticket}
+          annotations:
+            summary: "Broker {{ $labels.instance }} cannot reload the certificate files of its {{ $labels.listener }} listener"
+            act: 'Do not restart the broker: it would fail to start. See docs/runbook.md, "A certificate is expiring or unusable".'
