@@ -21,6 +21,7 @@ mod raft;
 mod recover;
 mod replicas;
 mod stop;
+mod tls;
 mod topic_admin;
 mod topic_description;
 mod topics;
@@ -52,6 +53,7 @@ pub use raft::{RaftDescription, ReplicaDescription};
 pub use recover::{RecoveredGroup, UnsafeRecovery};
 pub use replicas::ScrubReport;
 pub use stop::{CanStop, StopRisk};
+pub use tls::ListenerTls;
 pub use topic_description::{
     ConfigEntry, ConfigSource, CreatedTopic, LeaderInfo, NewTopic, PartitionDescription,
     TopicDescription, TopicSummary,

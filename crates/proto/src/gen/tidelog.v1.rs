@@ -1014,7 +1014,7 @@ pub struct StopRisk {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeConfigurationRequest {}
 /// DescribeConfigurationResponse is the configuration of one broker.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeConfigurationResponse {
     /// Id of the responding broker.
     #[prost(uint32, tag = "1")]
@@ -1022,6 +1022,31 @@ pub struct DescribeConfigurationResponse {
     /// Every key with its effective value, in TOML. Secrets are shown as "\*\*\*".
     #[prost(string, tag = "2")]
     pub toml: ::prost::alloc::string::String,
+    /// The TLS state of each listener that is turned on. Empty if the broker predates TLS.
+    #[prost(message, repeated, tag = "3")]
+    pub tls: ::prost::alloc::vec::Vec<ListenerTls>,
+}
+/// ListenerTls is the TLS state of one listener.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListenerTls {
+    /// Name of the listener: client, internal, http or kafka.
+    #[prost(string, tag = "1")]
+    pub listener: ::prost::alloc::string::String,
+    /// The listener's tls.mode: off, accept, prefer or require.
+    #[prost(string, tag = "2")]
+    pub mode: ::prost::alloc::string::String,
+    /// Whether TLS clients need a certificate: none, optional or required.
+    #[prost(string, tag = "3")]
+    pub client_auth: ::prost::alloc::string::String,
+    /// When the certificate in use expires, in milliseconds since the Unix epoch. Absent in mode off.
+    #[prost(uint64, optional, tag = "4")]
+    pub expires_ms: ::core::option::Option<u64>,
+    /// Number of open plaintext connections. Absent in mode off, where they are not counted.
+    #[prost(uint64, optional, tag = "5")]
+    pub plaintext_connections: ::core::option::Option<u64>,
+    /// Why the last reload of the certificate files failed. Empty if it succeeded.
+    #[prost(string, tag = "6")]
+    pub reload_problem: ::prost::alloc::string::String,
 }
 /// SetLogLevelRequest sets the log filter.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

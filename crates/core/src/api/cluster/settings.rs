@@ -1,14 +1,17 @@
 //! Shows this broker's configuration and changes its log level.
 
+use std::time::UNIX_EPOCH;
+
 use tidelog_proto::v1::{
-    DescribeConfigurationRequest, DescribeConfigurationResponse, SetLogLevelRequest,
+    DescribeConfigurationRequest, DescribeConfigurationResponse, ListenerTls, SetLogLevelRequest,
     SetLogLevelResponse,
 };
 use tidelog_types::ErrorCode;
 use tracing::info;
 
 use crate::auth::{Operation, Resource};
-use crate::{Error, Session, Settings, invalid, limits};
+use crate::config::{self, ClientAuth, TlsMode};
+use crate::{Endpoint, Error, Session, Settings, invalid, limits};
 
 impl Session {
     pub(crate) async fn handle_describe_configuration(
@@ -22,7 +25,30 @@ impl Session {
             tls: self.core.tls_config.clone(),
         };
         let (broker_id, toml) = (settings.broker().0, settings.print());
-        Ok(DescribeConfigurationResponse { broker_id, toml })
+        let listeners = settings.tls.listeners().into_iter();
+        let tls = listeners
+            .filter(|(name, _)| *name != Endpoint::Kafka || settings.kafka.bind.is_some())
+            .map(|(name, config)| self.describe_tls(name, config));
+        Ok(DescribeConfigurationResponse { broker_id, toml, tls: tls.collect() })
+    }
+
+    fn describe_tls(&self, name: Endpoint, config: &config::ListenerTls) -> ListenerTls {
+        let listener = self.core.tls.listeners().find(|listener| listener.name() == name);
+        let client_auth = match (config.mode, name) {
+            (TlsMode::Off, _) => ClientAuth::None,
+            (_, Endpoint::Internal) => ClientAuth::Required,
+            _ => config.client_auth,
+        };
+        let expires =
+            listener.and_then(|it| it.certificate().not_after.duration_since(UNIX_EPOCH).ok());
+        ListenerTls {
+            listener: name.as_str().to_owned(),
+            mode: config.mode.word().to_owned(),
+            client_auth: client_auth.word().to_owned(),
+            expires_ms: expires.map(|since| since.as_millis() as u64),
+            plaintext_connections: listener.map(|it| it.plaintext_connections.value()),
+            reload_problem: listener.and_then(|it| it.problem()).unwrap_or_default(),
+        }
     }
 
     pub(crate) async fn handle_set_log_level(
