@@ -5,10 +5,11 @@ use clap::{Parser, Subcommand};
 pub use crate::terminal::Globals;
 
 use crate::commands::{
-    apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce, server,
-    tail, topic,
+    apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
+    security, server, tail, topic,
 };
 use crate::lab::{bench, demo, local};
+use crate::terminal::TlsFlags;
 
 /// A replicated, partitioned log: server, admin tool and local cluster
 #[derive(Debug, Parser)]
@@ -29,6 +30,9 @@ pub(crate) struct Cli {
     /// Options that apply to every command.
     #[command(flatten)]
     pub(crate) globals: Globals,
+    /// The TLS options, which also apply to every command.
+    #[command(flatten)]
+    pub(crate) tls: TlsFlags,
 }
 
 /// The top-level commands.
@@ -39,7 +43,7 @@ pub(crate) enum Command {
     /// Check whether this machine and configuration can run a broker
     Doctor(doctor::DoctorArgs),
     /// Run a local cluster for development
-    Dev(local::DevArgs),
+    Dev(local::DevCommand),
     /// Kill brokers under load and verify that no acknowledged record is lost
     Demo(demo::Args),
     /// Measure a cluster's throughput and latency
@@ -67,6 +71,9 @@ pub(crate) enum Command {
     /// Inspect, move and repair partitions
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
+    /// Create and renew TLS certificates, and show the cluster's TLS state
+    #[command(subcommand)]
+    Security(security::SecurityCommand),
     /// Save cluster addresses as named contexts, and switch between them
     #[command(subcommand)]
     Context(context::ContextCommand),

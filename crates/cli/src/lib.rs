@@ -8,6 +8,7 @@
 //!   public `tidelog-client` API, so any program can do what they do.
 //! - `lab` drives clusters instead of administering them: `dev`, `demo` and `bench`. The end-to-end
 //!   tests reuse its [`local`] cluster, [`demo`] workload and [`audit`].
+//! - `certificates` manages the directory of CAs and certificates for `security` and `dev`.
 //! - `connection` connects to the cluster, adds a suggested next step to client errors, and has the
 //!   topic and offset lookups that several commands need.
 //! - `terminal` has what all commands share: global options, the choice of cluster (flag, then
@@ -35,6 +36,7 @@
 //! - Without a terminal, a command that needs confirmation fails unless `-y` is set.
 
 pub mod args;
+mod certificates;
 mod commands;
 mod connection;
 mod deprecated;
@@ -58,8 +60,8 @@ pub use terminal::{
 
 use args::{Cli, Command, TopicSubcommand};
 use commands::{
-    apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce, server,
-    tail, topic, version,
+    apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
+    security, server, tail, topic, version,
 };
 use lab::bench;
 use terminal::{block_on, ignored_variables, report, warn};
@@ -84,11 +86,12 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<ExitCode, Failure> {
+    cli.tls.install();
     let globals = &cli.globals;
     match cli.command {
-        Command::Server(args) => server::run(&args),
+        Command::Server(args) => server::run(globals, &args),
         Command::Doctor(args) => doctor::run(globals, &args),
-        Command::Dev(args) => local::dev(args),
+        Command::Dev(command) => command.run(),
         Command::Demo(args) => demo::run(globals, args),
         Command::Bench(command) => bench::run(globals, command),
         Command::Topic(TopicSubcommand::Admin(command)) => block_on(topic::run(globals, command)),
@@ -104,6 +107,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Group(command) => block_on(group::run(globals, command)),
         Command::Cluster(command) => block_on(cluster::run(globals, command)),
         Command::Partition(command) => block_on(partition::run(globals, command)),
+        Command::Security(command) => security::run(globals, command),
         Command::Context(command) => context::run(globals, command),
         Command::Debug(command) => debug::run(globals, command),
         Command::Dump(command) => dump::run(globals, command),

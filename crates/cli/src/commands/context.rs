@@ -10,7 +10,7 @@ use tidelog_broker::logging::escape_controls;
 
 use crate::terminal::contexts::{Context, Contexts, path};
 use crate::terminal::{
-    Column, Failure, Globals, Page, Target, address, confirm_local, or_dash, warn,
+    Column, Failure, Globals, Page, Target, TlsOptions, address, confirm_local, or_dash, warn,
 };
 
 /// The maximum length of a context name.
@@ -37,7 +37,8 @@ pub(crate) enum ContextCommand {
 
 /// Arguments of `context add`.
 #[derive(Args, Debug)]
-#[command(after_help = "Pass the brokers with -b: tidelog context add staging -b 10.0.0.1:7071")]
+#[command(after_help = "Pass the brokers with -b: tidelog context add staging -b 10.0.0.1:7071. \
+    The context also saves --tls, --tls-ca, --tls-cert and --tls-key")]
 pub(crate) struct AddArgs {
     /// Name of the context: a-z A-Z 0-9 . _ -
     #[arg(value_parser = name)]
@@ -68,6 +69,9 @@ struct View {
     current: bool,
     bootstrap: Vec<String>,
     cluster: Option<String>,
+    /// The TLS options, unless the connection uses plaintext.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls: Option<TlsOptions>,
     /// What selected this cluster. Only set by `context show` without a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     chosen_by: Option<String>,
@@ -107,6 +111,7 @@ fn show_target(globals: &Globals) -> Result<ExitCode, Failure> {
         name: target.context,
         bootstrap: target.bootstrap,
         cluster: target.cluster,
+        tls: target.tls,
         chosen_by: Some(target.source.to_string()),
     };
     globals.output().item("context", &view, |_| view.page())?;
@@ -130,7 +135,9 @@ impl Store {
             return Err(Failure::usage("a context needs at least one bootstrap broker")
                 .next_step("name one or more with -b HOST:PORT"));
         }
-        let context = Context { bootstrap: address::normalize(&globals.bootstrap)?, cluster };
+        let tls = TlsOptions::resolve(|name| std::env::var_os(name), None)?;
+        let tls = tls.map(TlsOptions::absolute).transpose()?;
+        let context = Context { bootstrap: address::normalize(&globals.bootstrap)?, cluster, tls };
         self.contexts.by_name.insert(name.clone(), context);
         let first = self.contexts.current.is_none();
         if first {
@@ -203,6 +210,7 @@ impl Store {
             current: self.contexts.current.as_deref() == Some(name),
             bootstrap: context.bootstrap.clone(),
             cluster: context.cluster.clone(),
+            tls: context.tls.clone(),
             chosen_by: None,
         }
     }
@@ -224,6 +232,7 @@ impl View {
             ("context", self.name.clone()),
             ("bootstrap", Some(self.bootstrap.join(","))),
             ("cluster", self.cluster.clone()),
+            ("tls", self.tls.as_ref().map(ToString::to_string)),
             ("chosen by", self.chosen_by.clone()),
         ];
         Page::new()

@@ -12,6 +12,7 @@ pub(crate) mod group;
 pub(crate) mod man;
 pub(crate) mod partition;
 pub(crate) mod produce;
+pub(crate) mod security;
 pub(crate) mod server;
 pub(crate) mod tail;
 pub(crate) mod topic;

@@ -12,9 +12,10 @@ use tidelog_broker::config::{ConfigError, LogFormat};
 use tidelog_broker::{Broker, Environment, LogFilter, Settings, StartError, logging};
 use tracing::{error, warn};
 
+use crate::commands::doctor;
 use crate::commands::version::COMMIT;
 use crate::lab::local;
-use crate::terminal::{Failure, Interrupt, chain, parse_duration, runtime};
+use crate::terminal::{Failure, Globals, Interrupt, chain, parse_duration, runtime};
 
 /// Arguments of `tidelog server`.
 #[derive(Args, Debug)]
@@ -22,7 +23,7 @@ pub(crate) struct ServerArgs {
     /// Configuration file; every key can also be set with a TIDELOG_* environment variable
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Validate the configuration and exit
+    /// Validate the configuration and its certificates, and exit
     #[arg(long)]
     check: bool,
     /// Print the effective configuration and exit
@@ -62,8 +63,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// Runs a broker, or only validates or prints its configuration.
-pub(crate) fn run(args: &ServerArgs) -> Result<ExitCode, Failure> {
+pub(crate) fn run(globals: &Globals, args: &ServerArgs) -> Result<ExitCode, Failure> {
     let config = args.load()?;
+    if args.check {
+        doctor::check_certificates(globals, &config)?;
+    }
     if !args.starts_broker() {
         let shown = if args.print_config { config.print() } else { "configuration ok\n".into() };
         io::stdout().write_all(shown.as_bytes())?;

@@ -45,9 +45,34 @@ fn units(refusal: &str) -> Option<&'static str> {
     }
 }
 
+/// Names the flag that fixes a TLS failure. These failures have no error codes, only messages.
+pub(crate) fn tls_hint(message: &str) -> Option<&'static str> {
+    const HINTS: [(&str, &str); 8] = [
+        ("requires TLS", "pass --tls, or --tls-ca FILE if the cluster has its own CA"),
+        ("requires a client certificate", "pass --tls-cert FILE and --tls-key FILE"),
+        ("our certificate", "pass a certificate of this cluster with --tls-cert and --tls-key"),
+        ("not signed by a trusted CA", "pass the cluster's CA with --tls-ca FILE"),
+        ("is not valid for host", "pass -b with a host that the certificate names, or reissue it"),
+        ("the broker's certificate", "check the broker's certificate with `tidelog doctor`"),
+        ("does not use TLS", "check the port, or remove --tls and the other TLS options"),
+        (
+            "TLS handshake",
+            "check that the port uses TLS, or remove --tls and the other TLS options",
+        ),
+    ];
+    let hint = HINTS.iter().find(|(words, _)| message.contains("TLS") && message.contains(words));
+    hint.map(|(_, hint)| *hint)
+}
+
 /// Suggests what the user can do about an error.
 fn next_step(error: &Error) -> Option<String> {
+    if let Some(hint) = tls_hint(&error.to_string()) {
+        return Some(hint.to_owned());
+    }
     let step = match error {
+        Error::Certificate { .. } => {
+            "check --tls-ca, --tls-cert and --tls-key; see their values: tidelog context show"
+        }
         // Warn that the request may still take effect. The client was connected to the cluster
         // earlier, so a broker may have received the request before the connection failed.
         Error::Unreachable { .. } | Error::Unavailable { .. } => {

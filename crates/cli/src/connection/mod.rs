@@ -4,15 +4,17 @@ mod errors;
 pub(crate) mod offsets;
 mod topics;
 
+use std::sync::Once;
 use std::time::Duration;
 
 use tidelog_client::{Client, Error};
 
+pub(crate) use errors::tls_hint;
 pub(crate) use topics::{
     broker_addresses, limits, partition_count, replicas, select_partitions, unknown_partition,
 };
 
-use crate::terminal::{Exit, Failure, Globals, Target};
+use crate::terminal::{Exit, Failure, Globals, Target, warn};
 
 /// The timeout for the first connection to the cluster. It is short so that a mistyped address, the
 /// most likely cause of a failure, is reported quickly.
@@ -29,12 +31,21 @@ pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
     if let Some(cluster) = target.cluster {
         builder = builder.cluster(cluster);
     }
+    if let Some(tls) = &target.tls {
+        builder = builder.tls(tls.for_client());
+    }
+    if let Some(warning) = &target.warning {
+        // A benchmark opens many connections.
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| warn(globals.color(), warning));
+    }
     builder.connect().await.map_err(|error| match error {
+        error if tls_hint(&error.to_string()).is_some() => error.into(),
         Error::Unreachable { .. } | Error::Unavailable { .. } => Failure::from(error).next_step(
             "start a broker (`tidelog dev` runs three), or pass your brokers' client addresses \
              with -b",
         ),
-        Error::Setting { .. } => Failure::from(error).exit(Exit::Usage),
+        Error::Setting { .. } | Error::Certificate { .. } => Failure::from(error).exit(Exit::Usage),
         error => error.into(),
     })
 }

@@ -6,6 +6,9 @@
 //! [context.staging]
 //! bootstrap = ["10.0.0.1:7071", "10.0.0.2:7071"]
 //! cluster = "0190c5d2-…"
+//!
+//! [context.staging.tls]
+//! ca = "/etc/tidelog/ca.pem"
 //! ```
 //!
 //! The path is `TIDELOG_CONFIG` if set, and otherwise `tidelog/config.toml` in the XDG config
@@ -20,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tidelog_broker::config::{expand_home, read_text};
 
-use crate::terminal::Failure;
+use crate::terminal::{Failure, TlsOptions};
 
 /// A named cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +34,9 @@ pub(crate) struct Context {
     /// The expected cluster ID. If set, commands reject any other cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster: Option<String>,
+    /// The TLS options. Even an empty table turns TLS on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tls: Option<TlsOptions>,
 }
 
 /// All contexts of a user.
@@ -149,7 +155,8 @@ mod tests {
         let bootstrap = vec!["a:1".to_owned(), "b:2".to_owned()];
         let mut contexts = Contexts::default();
         for (name, cluster) in [("one", None), ("two", Some("id".to_owned()))] {
-            let context = Context { bootstrap: bootstrap.clone(), cluster };
+            let tls = cluster.as_ref().map(|_| TlsOptions::default());
+            let context = Context { bootstrap: bootstrap.clone(), cluster, tls };
             contexts.by_name.insert(name.to_owned(), context);
         }
         contexts.current = Some("two".to_owned());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{Color, Format, Output, Zone, parse_duration};
+use super::{Color, Format, Output, TlsOptions, Zone, parse_duration};
 
 /// Options that apply to every command.
 #[derive(Args, Clone, Debug)]
@@ -64,11 +64,12 @@ impl Globals {
     /// commands.
     #[must_use]
     pub fn cluster_flags(&self) -> String {
-        match (&self.bootstrap[..], &self.context) {
-            ([], None) => String::new(),
-            ([], Some(context)) => format!(" --context {context}"),
-            (brokers, _) => format!(" -b {}", brokers.join(",")),
-        }
+        let flags = [
+            (!self.bootstrap.is_empty()).then(|| format!(" -b {}", self.bootstrap.join(","))),
+            self.context.as_ref().map(|context| format!(" --context {context}")),
+            TlsOptions::from_flags().map(|tls| format!(" {tls}")),
+        ];
+        flags.into_iter().flatten().collect()
     }
 
     /// Returns the flags that select the same cluster.

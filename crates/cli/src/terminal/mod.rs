@@ -18,6 +18,7 @@ pub(crate) mod runtime;
 mod stderr;
 mod target;
 mod text;
+pub(crate) mod tls;
 
 pub use failure::{Exit, Failure, chain};
 pub use globals::Globals;
@@ -32,3 +33,4 @@ pub(crate) use runtime::block_on;
 pub(crate) use stderr::{ignored_variables, report, warn};
 pub(crate) use target::Target;
 pub(crate) use text::{ids, or_dash, plural, shell_word, thousands};
+pub(crate) use tls::{TlsFlags, TlsOptions};

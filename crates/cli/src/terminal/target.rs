@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use crate::terminal::contexts::{Contexts, path};
-use crate::terminal::{Failure, Globals, address};
+use crate::terminal::{Failure, Globals, TlsOptions, address};
 
 /// The client address of a broker with the default configuration.
 const DEFAULT: &str = "127.0.0.1:7071";
@@ -23,6 +23,10 @@ pub(crate) struct Target {
     pub(crate) context: Option<String>,
     /// What selected this cluster.
     pub(crate) source: Source,
+    /// The TLS options, or `None` for plaintext.
+    pub(crate) tls: Option<TlsOptions>,
+    /// Why the connection uses plaintext, if the user may expect a context to turn TLS on.
+    pub(crate) warning: Option<String>,
 }
 
 /// The setting that selected the cluster.
@@ -86,8 +90,43 @@ impl Target {
         globals: &Globals,
         variable: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Self, Failure> {
+        let mut target = Self::select(globals, &variable)?;
+        if target.context.is_none() {
+            target.inherit_tls(globals, &variable);
+        }
+        target.tls = TlsOptions::resolve(&variable, target.tls)?;
+        target.warning = target.warning.filter(|_| target.tls.is_none());
+        Ok(target)
+    }
+
+    /// Keeps the TLS options of a context whose addresses were overridden, if the user named the
+    /// context or one of its brokers. Other addresses probably belong to another cluster.
+    fn inherit_tls(&mut self, globals: &Globals, variable: impl Fn(&str) -> Option<OsString>) {
+        let named = globals.context.clone().or_else(|| text(&variable, CONTEXT).ok().flatten());
+        let contexts = path(&variable).and_then(|file| Contexts::read(&file).ok());
+        let contexts = contexts.unwrap_or_default();
+        let Some(name) = named.as_deref().or(contexts.current.as_deref()) else { return };
+        let Ok(context) = Self::of(&contexts, name.trim(), self.source) else {
+            self.warning = Some(format!("connecting in plaintext: cannot read context {name}"));
+            return;
+        };
+        if named.is_some() || self.bootstrap.iter().any(|it| context.bootstrap.contains(it)) {
+            self.tls = context.tls;
+        } else if context.tls.is_some() {
+            self.warning = Some(format!(
+                "connecting in plaintext, because {} overrides context {name}; add --context \
+                 {name} to use its TLS options",
+                self.source
+            ));
+        }
+    }
+
+    fn select(
+        globals: &Globals,
+        variable: impl Fn(&str) -> Option<OsString>,
+    ) -> Result<Self, Failure> {
         let plain = |bootstrap: Vec<String>, source| {
-            Ok(Self { bootstrap, cluster: None, context: None, source })
+            Ok(Self { bootstrap, cluster: None, context: None, source, tls: None, warning: None })
         };
         if !globals.bootstrap.is_empty() {
             return plain(address::normalize(&globals.bootstrap)?, Source::BootstrapFlag);
@@ -125,6 +164,8 @@ impl Target {
             cluster: context.cluster.clone(),
             context: Some(name.to_owned()),
             source,
+            tls: context.tls.clone(),
+            warning: None,
         })
     }
 }
@@ -181,6 +222,26 @@ mod tests {
         );
         assert_eq!(choose(&file, &[], None, &[]), got("home:1", Source::Current));
         assert_eq!(choose(&empty, &[], None, &[]), got(DEFAULT, Source::Default));
+    }
+
+    #[test]
+    fn other_addresses_never_silently_drop_the_tls_of_a_context() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("config.toml");
+        std::fs::write(&file, format!("{FILE}[context.home.tls]\n")).unwrap();
+        let choose = |address: &str, context: Option<&str>| {
+            let mut globals = Globals::for_tests();
+            globals.bootstrap = vec![address.to_owned()];
+            globals.context = context.map(str::to_owned);
+            let variable = |name: &str| (name == "TIDELOG_CONFIG").then(|| file.clone().into());
+            let target = Target::choose(&globals, variable).unwrap();
+            (target.tls.is_some(), target.warning.is_some())
+        };
+        assert_eq!(choose("other:1", Some("home")), (true, false));
+        assert_eq!(choose("home:1", None), (true, false));
+        assert_eq!(choose("other:1", None), (false, true));
+        assert_eq!(choose("other:1", Some("hmoe")), (false, true));
+        assert_eq!(choose("other:1", Some("away")), (false, false));
     }
 
     #[test]

@@ -7,16 +7,17 @@ use std::time::Duration;
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, Listener};
+use tidelog_tls::{ClientTls, KeyFiles};
 use tokio::net::lookup_host;
 
 use super::bundle::Bundle;
 use crate::commands::group::{GroupView, PartitionLag};
 use crate::commands::topic::{TopicView, describe_with_offsets};
 use crate::commands::{cluster, group, partition};
-use crate::connection::connect;
-use crate::lab::local::http_get;
+use crate::connection::{connect, tls_hint};
+use crate::lab::local::{http_get, https_get};
 use crate::terminal::output::{json, json_list};
-use crate::terminal::{Failure, Globals};
+use crate::terminal::{Failure, Globals, Target, TlsOptions};
 
 /// The timeout for fetching a broker's metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,10 +70,11 @@ pub(super) async fn gather(globals: &Globals, bundle: &mut Bundle) -> Result<(),
     bundle.take(name("raft"), rafts).await?;
     let groups = async { json("debug.groups", &groups(&client).await?) };
     bundle.take(name("groups"), groups).await?;
+    let tls = Target::find(globals)?.tls;
     match client.admin().cluster().await {
         Ok(cluster) => {
             for broker in cluster.brokers {
-                ask_broker(&client, &broker, bundle).await?;
+                ask_broker(&client, tls.as_ref(), &broker, bundle).await?;
             }
             Ok(())
         }
@@ -86,6 +88,7 @@ fn name(part: &str) -> String {
 
 async fn ask_broker(
     client: &Client,
+    tls: Option<&TlsOptions>,
     broker: &BrokerDescription,
     bundle: &mut Bundle,
 ) -> Result<(), Failure> {
@@ -95,20 +98,50 @@ async fn ask_broker(
         Ok(text.into_bytes())
     };
     bundle.take(name("configuration.toml"), configuration).await?;
-    bundle.take(name("metrics.txt"), metrics(&broker.listeners)).await
+    bundle.take(name("metrics.txt"), metrics(client, tls, broker)).await
 }
 
-async fn metrics(listeners: &[Listener]) -> Result<Vec<u8>, Failure> {
-    let http = listeners.iter().find(|listener| listener.name == "http");
+/// Returns the TLS client for a broker's HTTP listener, or `None` to use plaintext.
+async fn http_tls(
+    client: &Client,
+    options: Option<&TlsOptions>,
+    broker: &BrokerDescription,
+) -> Result<Option<ClientTls>, Failure> {
+    // If the broker does not say, assume that its HTTP listener is like its client listener.
+    let uses_tls = match client.admin().tls_at(&broker.address).await {
+        Ok(listeners) => listeners.iter().any(|it| {
+            let accepts = it.mode != "off" && options.is_some();
+            it.listener == "http" && (accepts || it.mode == "require")
+        }),
+        Err(_) => options.is_some(),
+    };
+    let TlsOptions { ca, cert, key } = options.cloned().unwrap_or_default();
+    let files = cert.zip(key).map(|(cert, key)| KeyFiles::new(cert, key));
+    let tls = uses_tls.then(|| ClientTls::load(ca, files)).transpose();
+    tls.map_err(|error| Failure::new(error.to_string()))
+}
+
+async fn metrics(
+    client: &Client,
+    tls: Option<&TlsOptions>,
+    broker: &BrokerDescription,
+) -> Result<Vec<u8>, Failure> {
+    let http = broker.listeners.iter().find(|listener| listener.name == "http");
     let Some(Listener { host, port, .. }) = http else {
         return Err(Failure::new("the broker does not advertise an HTTP listener"));
     };
-    let failed =
-        |error: std::io::Error| Failure::because(format!("GET {host}:{port}/metrics"), &error);
+    let failed = |error: std::io::Error| {
+        let failure = Failure::because(format!("GET {host}:{port}/metrics"), &error);
+        tls_hint(&error.to_string()).into_iter().fold(failure, Failure::next_step)
+    };
     let found = lookup_host((host.as_str(), *port)).await.map_err(failed)?.next();
     let at: SocketAddr =
         found.ok_or_else(|| Failure::new(format!("{host} did not resolve to any address")))?;
-    let (status, page) = http_get(at, "/metrics", METRICS_TIMEOUT).await.map_err(failed)?;
+    let response = match http_tls(client, tls, broker).await? {
+        Some(tls) => https_get(at, &tls, host, "/metrics", METRICS_TIMEOUT).await,
+        None => http_get(at, "/metrics", METRICS_TIMEOUT).await,
+    };
+    let (status, page) = response.map_err(failed)?;
     match status {
         200 => Ok(page.into_bytes()),
         status => Err(Failure::new(format!("GET {host}:{port}/metrics: status {status}"))),

@@ -6,6 +6,7 @@
 //! and its ports are in use.
 
 mod addresses;
+mod certificates;
 mod clock;
 mod data_dir;
 mod disk;
@@ -23,7 +24,7 @@ use tidelog_broker::Settings;
 use tidelog_types::BrokerId;
 
 use crate::commands::server;
-use crate::terminal::{Exit, Failure, Globals, block_on};
+use crate::terminal::{Exit, Failure, Globals, block_on, warn};
 use finding::{Finding, Level, page};
 
 const KIND: &str = "doctor";
@@ -54,6 +55,20 @@ pub(crate) fn run(globals: &Globals, args: &DoctorArgs) -> Result<ExitCode, Fail
     Ok(if failed { Exit::Unhealthy.into() } else { ExitCode::SUCCESS })
 }
 
+/// Checks only the certificates. Prints the warnings, and returns the failures.
+pub(crate) fn check_certificates(globals: &Globals, config: &Settings) -> Result<(), Failure> {
+    let mut failures = Vec::new();
+    for Finding { level, seen, advice, .. } in certificates::inspect(config) {
+        let advice = advice.unwrap_or_default();
+        match level {
+            Level::Fail => failures.push(Failure::usage(seen).next_step(advice)),
+            Level::Warn => warn(globals.color(), &format!("{seen}; {advice}")),
+            Level::Ok | Level::Note => {}
+        }
+    }
+    failures.into_iter().reduce(Failure::and).map_or(Ok(()), Err)
+}
+
 /// Runs the checks in the order in which a starting broker would hit the problems.
 async fn inspect(config: &Settings) -> Vec<Finding> {
     let who = match config.broker_id {
@@ -68,6 +83,7 @@ async fn inspect(config: &Settings) -> Vec<Finding> {
         findings.push(disk::inspect(probe.file()));
     }
     drop(probe);
+    findings.extend(certificates::inspect(config));
     findings.extend(listeners::inspect(config));
     findings.extend(addresses::inspect(config).await);
     findings.push(peers::inspect(config).await);

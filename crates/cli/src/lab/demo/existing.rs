@@ -16,7 +16,7 @@ use super::{Args, Error, PARTITIONS, audit_failed, failed, kept, print};
 use crate::connection::connect;
 use crate::lab::local::WorkDir;
 use crate::terminal::progress::Step;
-use crate::terminal::{Failure, Globals, Interrupt, Target};
+use crate::terminal::{Failure, Globals, Interrupt, Target, TlsOptions};
 
 /// How long to wait for the new topic to elect its leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,10 +26,10 @@ pub(super) async fn run(globals: &Globals, args: &Args) -> Result<ExitCode, Fail
     let work_dir =
         WorkDir::new(args.dir.as_deref(), "tidelog-demo-").map_err(|err| failed(err.into()))?;
     let mut interrupt = Interrupt::listen()?;
-    let bootstrap = Target::find(globals)?.bootstrap;
+    let target = Target::find(globals)?;
     let client = connect(globals).await?;
     let name = create(&client, args).await?;
-    let scenario = run_scenario(&client, bootstrap, &name, args, work_dir.path());
+    let scenario = run_scenario(&client, target, &name, args, work_dir.path());
     let result = interrupt.race(scenario).await.map(|result| result.map_err(failed));
     if let Some(Ok(report)) = &result {
         print(globals, report);
@@ -82,7 +82,7 @@ fn new_name() -> TopicName {
 /// Produces the orders, reads them back and audits them.
 async fn run_scenario(
     client: &Client,
-    bootstrap: Vec<String>,
+    Target { bootstrap, tls, .. }: Target,
     name: &TopicName,
     args: &Args,
     dir: &Path,
@@ -110,12 +110,12 @@ async fn run_scenario(
         dir: dir.to_owned(),
     };
     let step = Step::new("producing", args.records);
-    let mut load = Load::start(load).await?;
+    let mut load = Load::start_with_tls(load, tls.as_ref().map(TlsOptions::for_client)).await?;
     let stats = Arc::clone(load.stats());
     (0..shape.partitions).for_each(|partition| stats.watch(partition));
     load.join_with_progress(step).await?;
     let binary = std::env::current_exe().map_err(Error::at("find", Path::new("this binary")))?;
-    let verdict = run_verifier(args, &binary, &bootstrap, name.as_str(), dir).await?;
+    let verdict = run_verifier(args, &binary, &bootstrap, tls.as_ref(), name.as_str(), dir).await?;
     let pauses = (0..shape.partitions).map(|partition| stats.longest_pause(partition));
     let pause = pauses.max().unwrap_or_default();
     Ok(Report::new(verdict, &stats, pause, seed, shape))

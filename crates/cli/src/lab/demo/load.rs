@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tidelog_client::{Client, PartitionId, ProduceError, Producer, Record, RecordMetadata};
+use tidelog_client::{Client, PartitionId, ProduceError, Producer, Record, RecordMetadata, Tls};
 use tokio::task::JoinSet;
 
 use super::order::Orders;
@@ -70,9 +70,18 @@ impl Load {
     /// # Errors
     /// Fails if a producer cannot connect or an ack file cannot be created.
     pub async fn start(setup: LoadSetup) -> Result<Self, Error> {
+        Self::start_with_tls(setup, None).await
+    }
+
+    /// Like [`Load::start`], but the producers use TLS if `tls` is given.
+    ///
+    /// # Errors
+    /// Fails if a producer cannot connect or an ack file cannot be created.
+    pub async fn start_with_tls(setup: LoadSetup, tls: Option<Tls>) -> Result<Self, Error> {
         let mut connected = Vec::new();
         for number in 0..setup.producers {
-            let client = connect(&setup.bootstrap, &format!("orders-{number}")).await?;
+            let client_id = format!("orders-{number}");
+            let client = connect_with_tls(&setup.bootstrap, &client_id, tls.clone()).await?;
             connected.push((number, client.producer().build().await?));
         }
         // Start the clock only once all producers are connected, so that they start together.
@@ -165,7 +174,23 @@ pub(super) fn in_flight_max(args: &Args) -> usize {
 /// # Errors
 /// Fails if no broker responds.
 pub async fn connect(bootstrap: &[String], client_id: &str) -> Result<Client, Error> {
-    Ok(Client::builder(bootstrap).client_id(client_id).connect().await?)
+    connect_with_tls(bootstrap, client_id, None).await
+}
+
+/// Like [`connect`], but uses TLS if `tls` is given.
+///
+/// # Errors
+/// Fails if no broker responds, or a certificate file is unusable.
+pub async fn connect_with_tls(
+    bootstrap: &[String],
+    client_id: &str,
+    tls: Option<Tls>,
+) -> Result<Client, Error> {
+    let mut builder = Client::builder(bootstrap).client_id(client_id);
+    if let Some(tls) = tls {
+        builder = builder.tls(tls);
+    }
+    Ok(builder.connect().await?)
 }
 
 /// One producer and its ack file.

@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 pub use error::Error;
-pub use load::{Load, LoadSetup, connect};
+pub use load::{Load, LoadSetup, connect, connect_with_tls};
 pub use read_back::{ledger_of, read_all, reduce};
 pub use report::{BrokerReport, Kill, Report, Shape};
 pub use scenario::leader_now;
@@ -28,7 +28,7 @@ pub use stats::LoadStats;
 use tidelog_types::TopicName;
 
 use crate::lab::local::WorkDir;
-use crate::terminal::{Failure, Globals, Interrupt, Target, runtime};
+use crate::terminal::{Failure, Globals, Interrupt, Target, TlsOptions, runtime};
 
 #[expect(deprecated, reason = "keeps the old name at its old path")]
 pub use crate::deprecated::Tide;
@@ -111,6 +111,7 @@ impl Args {
         let of_a_cluster = [
             ("--bootstrap", !globals.bootstrap.is_empty()),
             ("--context", globals.context.is_some()),
+            ("--tls", TlsOptions::from_flags().is_some()),
         ];
         if let Some((flag, _)) = of_a_cluster.iter().find(|(_, given)| *given) {
             let failure = Failure::usage(format!(

@@ -61,7 +61,7 @@ pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Erro
     cluster.kill_all()?;
     cluster.start_all()?;
     cluster.ready(READY_TIMEOUT).await?;
-    let verdict = run_verifier(args, &setup.binary, &cluster.bootstrap(), TOPIC, dir).await?;
+    let verdict = run_verifier(args, &setup.binary, &cluster.bootstrap(), None, TOPIC, dir).await?;
 
     let shape = Shape {
         brokers: BROKERS,

@@ -3,23 +3,29 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::load::connect;
+use super::load::connect_with_tls;
 use super::read_back::{ledger_of, read_all};
 use super::{Args, Error, TOPIC};
 use crate::lab::audit::Verdict;
 use crate::terminal::progress::Step;
+use crate::terminal::{TlsOptions, tls};
 
 /// Runs this binary again to read the topic and compare it with the acks in `dir`.
 pub(super) async fn run_verifier(
     args: &Args,
     binary: &Path,
     bootstrap: &[String],
+    options: Option<&TlsOptions>,
     topic: &str,
     dir: &Path,
 ) -> Result<Verdict, Error> {
     let mut command = Command::new(binary);
+    for name in tls::VARIABLES {
+        command.env_remove(name);
+    }
     command
         .args(["demo", "--bootstrap", &bootstrap.join(",")])
+        .args(options.map(TlsOptions::arguments).unwrap_or_default())
         .args(["--topic", topic])
         .args(["--records", &args.records.to_string()])
         .args(["--producers", &args.producers.to_string()])
@@ -42,7 +48,9 @@ pub(super) async fn read_back(
     args: &Args,
     dir: &Path,
 ) -> Result<Verdict, Error> {
-    let client = connect(bootstrap, "demo-read-back").await?;
+    // Use only the flags from the parent. A context does not apply to the demo's own brokers.
+    let tls = TlsOptions::from_flags().map(|options| options.for_client());
+    let client = connect_with_tls(bootstrap, "demo-read-back", tls).await?;
     let mut step = Step::new("reading", args.records);
     let seen = |count| step.reach(count);
     let (mut ledger, orders) = ledger_of(dir, args.producers)?;

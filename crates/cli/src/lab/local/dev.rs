@@ -10,6 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::ports::listen_once;
+use super::secure::{Access, secure};
 use super::{Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir, free_ports};
 use crate::terminal::{Failure, runtime};
 
@@ -38,27 +39,47 @@ pub struct DevArgs {
     pub free_ports: bool,
 }
 
+/// The command line of `tidelog dev`. It extends [`DevArgs`], which other programs construct.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DevCommand {
+    #[command(flatten)]
+    args: DevArgs,
+    /// Require TLS and client certificates, which are created in the cluster's directory. The HTTP
+    /// listeners stay in plaintext
+    #[arg(long)]
+    secure: bool,
+}
+
+impl DevCommand {
+    /// Runs the cluster until Ctrl-C.
+    pub(crate) fn run(self) -> Result<ExitCode, Failure> {
+        if !self.args.free_ports {
+            reject_taken_ports(&default_ports(self.args.nodes))?;
+        }
+        runtime::block_on(async move {
+            let (work_dir, mut cluster, notes) = create(&self.args).map_err(failed)?;
+            let certificates = work_dir.path().join("security");
+            let access = self.secure.then(|| secure(&cluster, &certificates)).transpose()?;
+            serve(&mut cluster, work_dir.path(), &notes, access.as_ref()).await.map_err(failed)
+        })?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
 /// Runs a cluster in the foreground and prints how to connect to it.
 ///
 /// # Errors
 /// Fails if the cluster cannot be started or stopped, or if all brokers exit.
 pub fn dev(args: DevArgs) -> Result<ExitCode, Failure> {
-    if !args.free_ports {
-        reject_taken_ports(&default_ports(args.nodes))?;
-    }
-    runtime::block_on(async move {
-        let ended = run(args).await;
-        ended.map_err(|err| Failure::because("the local cluster failed", &err))
-    })?;
-    Ok(ExitCode::SUCCESS)
+    DevCommand { args, secure: false }.run()
 }
 
-#[expect(clippy::print_stdout, reason = "the addresses are the result of the command")]
-async fn run(args: DevArgs) -> Result<(), Error> {
-    let mut interrupts =
-        signal(SignalKind::interrupt()).map_err(Error::at("watch", Path::new("signals")))?;
-    let mut terminations =
-        signal(SignalKind::terminate()).map_err(Error::at("watch", Path::new("signals")))?;
+fn failed(err: Error) -> Failure {
+    Failure::because("the local cluster failed", &err)
+}
+
+/// Writes the brokers' configurations. Also returns the notes about their Kafka ports.
+fn create(args: &DevArgs) -> Result<(WorkDir, LocalCluster, Vec<String>), Error> {
     // Don't pass `--dir` to `WorkDir::new`, which requires an empty directory: `dev` can restart a
     // cluster from the data of an earlier run.
     let work_dir = match &args.dir {
@@ -75,7 +96,21 @@ async fn run(args: DevArgs) -> Result<(), Error> {
         setup.ports = default_ports(args.nodes);
         KafkaPorts::preferring((KAFKA_PORT..).take(args.nodes as usize))?
     };
-    let mut cluster = LocalCluster::create_with_kafka(&setup, &kafka.ports)?;
+    let cluster = LocalCluster::create_with_kafka(&setup, &kafka.ports)?;
+    Ok((work_dir, cluster, kafka.notes))
+}
+
+#[expect(clippy::print_stdout, reason = "the addresses are the result of the command")]
+async fn serve(
+    cluster: &mut LocalCluster,
+    dir: &Path,
+    kafka_notes: &[String],
+    access: Option<&Access>,
+) -> Result<(), Error> {
+    let mut interrupts =
+        signal(SignalKind::interrupt()).map_err(Error::at("watch", Path::new("signals")))?;
+    let mut terminations =
+        signal(SignalKind::terminate()).map_err(Error::at("watch", Path::new("signals")))?;
     cluster.start_all()?;
     tokio::select! {
         biased;
@@ -83,12 +118,12 @@ async fn run(args: DevArgs) -> Result<(), Error> {
         _ = terminations.recv() => return cluster.stop_all(STOP_TIMEOUT).await,
         ready = cluster.ready(READY_TIMEOUT) => ready?,
     }
-    println!("{}", welcome(&cluster, dir, &kafka.notes));
+    println!("{}", welcome(cluster, dir, kafka_notes, access));
     tokio::select! {
         biased;
         _ = interrupts.recv() => {}
         _ = terminations.recv() => {}
-        last = watch(&mut cluster) => return Err(last),
+        last = watch(cluster) => return Err(last),
     }
     eprintln!("stopping");
     cluster.stop_all(STOP_TIMEOUT).await
@@ -174,7 +209,12 @@ fn reject_other_size(dir: &Path, nodes: u32) -> Result<(), Error> {
     Err(Error::Unfit { dir: dir.to_owned(), problem })
 }
 
-fn welcome(cluster: &LocalCluster, dir: &Path, kafka_notes: &[String]) -> String {
+fn welcome(
+    cluster: &LocalCluster,
+    dir: &Path,
+    kafka_notes: &[String],
+    access: Option<&Access>,
+) -> String {
     let mut text = format!("a cluster of {} brokers is up\n\n", cluster.brokers().len());
     for broker in cluster.brokers() {
         let (id, ports) = (broker.id(), broker.ports());
@@ -190,10 +230,14 @@ fn welcome(cluster: &LocalCluster, dir: &Path, kafka_notes: &[String]) -> String
     text += &format!("to connect a Kafka client, set bootstrap.servers={servers}\n");
     // Commands connect to the default ports automatically, so `-b` is only needed for other ports.
     let first = cluster.broker(1).ports();
-    let at = match first == BrokerPorts::default_of(1) {
+    let mut at = match first == BrokerPorts::default_of(1) {
         true => String::new(),
         false => format!(" -b {}", first.client_address()),
     };
+    if let Some(access) = access {
+        text += &access.kafka;
+        at += &format!(" {}", access.options);
+    }
     text + &format!(
         "\ndata and logs are in {}\n\ntry in another terminal:\n\n  \
          tidelog topic create orders --partitions 3{at}\n  \

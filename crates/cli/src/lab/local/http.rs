@@ -4,7 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tidelog_tls::ClientTls;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The maximum response size. The metrics of a small cluster are far smaller.
@@ -17,17 +18,43 @@ const RESPONSE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// # Errors
 /// Fails if the connection fails, the request times out, or the response is not HTTP.
 pub async fn http_get(at: SocketAddr, path: &str, within: Duration) -> io::Result<(u16, String)> {
-    let response = tokio::time::timeout(within, exchange(at, path));
+    finish(within, async { exchange(TcpStream::connect(at).await?, at, path).await }).await
+}
+
+/// Like [`http_get`], over TLS. The server's certificate must be valid for `host`.
+pub(crate) async fn https_get(
+    at: SocketAddr,
+    tls: &ClientTls,
+    host: &str,
+    path: &str,
+    within: Duration,
+) -> io::Result<(u16, String)> {
+    let response = async {
+        let stream = tls.connect(host, TcpStream::connect(at).await?).await?;
+        exchange(stream, at, path).await
+    };
+    finish(within, response).await
+}
+
+async fn finish(
+    within: Duration,
+    response: impl Future<Output = io::Result<Vec<u8>>>,
+) -> io::Result<(u16, String)> {
+    let response = tokio::time::timeout(within, response);
     let response = response.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     let response = String::from_utf8_lossy(&response);
     parse(&response)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid HTTP response"))
 }
 
-async fn exchange(at: SocketAddr, path: &str) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(at).await?;
+async fn exchange(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    at: SocketAddr,
+    path: &str,
+) -> io::Result<Vec<u8>> {
     let request = format!("GET {path} HTTP/1.0\r\nHost: {at}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
     let mut response = Vec::new();
     stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
     Ok(response)

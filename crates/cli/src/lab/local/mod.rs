@@ -13,6 +13,7 @@ mod http;
 mod metrics;
 mod parent;
 mod ports;
+mod secure;
 #[cfg(test)]
 mod tests;
 mod work_dir;
@@ -23,9 +24,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use broker::{Broker, BrokerPorts};
+pub(crate) use dev::DevCommand;
 pub use dev::{DevArgs, dev};
 pub use error::Error;
 pub use http::http_get;
+pub(crate) use http::https_get;
 pub use metrics::Scraper;
 pub use parent::parent_watch;
 pub use ports::free_ports;

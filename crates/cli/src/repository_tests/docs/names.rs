@@ -43,6 +43,7 @@ impl Known {
             keys.iter().map(|key| format!("TIDELOG_{}", key.replace('.', "_").to_uppercase())),
         );
         collect_variables(&Cli::command(), &mut variables);
+        variables.extend(crate::terminal::tls::VARIABLES.map(str::to_owned));
         Self { keys, variables }
     }
 

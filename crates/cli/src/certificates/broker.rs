@@ -1,0 +1,182 @@
+//! Chooses a broker's ports and writes its configuration.
+
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use tidelog_broker::Endpoint;
+use tidelog_broker::config::HostPort;
+use toml::{Table, Value};
+
+use super::Directory;
+use crate::terminal::Failure;
+
+/// A broker as the user names it: `ID[@HOST[:INTERNAL_PORT]]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct BrokerSpec {
+    pub(crate) id: u32,
+    pub(crate) host: Option<String>,
+    pub(crate) port: Option<u16>,
+}
+
+impl FromStr for BrokerSpec {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let (id, address) = text.split_once('@').map_or((text, None), |(id, at)| (id, Some(at)));
+        let id = id.parse::<i32>().ok().filter(|id| *id > 0).map(i32::unsigned_abs);
+        let id = id.ok_or("expected ID@HOST, with an id from 1 to 2147483647")?;
+        let Some(address) = address else { return Ok(Self { id, host: None, port: None }) };
+        let (parsed, has_port) = match address.parse::<HostPort>() {
+            Ok(parsed) => (Ok(parsed), true),
+            Err(()) => (format!("{address}:1").parse(), false),
+        };
+        let parsed = parsed.map_err(|()| "expected HOST or HOST:PORT, with IPv6 in brackets")?;
+        if parsed.is_unspecified() || parsed.port == 0 {
+            return Err(format!("other brokers cannot connect to {address}"));
+        }
+        Ok(Self { id, host: Some(parsed.host), port: has_port.then_some(parsed.port) })
+    }
+}
+
+/// A broker in the manifest.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Broker {
+    pub(super) id: u32,
+    /// Whether the broker forms the cluster, rather than joining it.
+    pub(super) initial: bool,
+    /// The advertised host.
+    pub(super) host: String,
+    /// The hosts that the certificate of its listeners is valid for.
+    pub(super) names: Vec<String>,
+    pub(super) ports: Ports,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Ports {
+    pub(super) client: u16,
+    pub(super) internal: u16,
+    http: u16,
+    kafka: u16,
+}
+
+impl Broker {
+    /// Gives a joining broker the lowest ports, starting at the defaults, that neither the `placed`
+    /// brokers nor the `planned` ones use on its machine.
+    pub(super) fn place(
+        spec: &BrokerSpec,
+        placed: &[Self],
+        planned: &[BrokerSpec],
+    ) -> Result<Self, Failure> {
+        let id = spec.id;
+        let host = spec.host.clone().ok_or_else(|| {
+            Failure::usage(format!("broker {id} is new, so it needs a host: write {id}@HOST"))
+        })?;
+        let is_here = |other: &str| {
+            other.eq_ignore_ascii_case(&host) || (is_loopback(other) && is_loopback(&host))
+        };
+        let neighbors = placed.iter().filter(|it| is_here(&it.host)).map(|it| it.ports);
+        let mut taken: Vec<u16> =
+            neighbors.flat_map(|it| [it.client, it.internal, it.http, it.kafka]).collect();
+        if let Some(port) = spec.port.filter(|port| taken.contains(port)) {
+            return Err(Failure::usage(format!("another broker on {host} uses port {port}")));
+        }
+        let planned = planned.iter().filter(|it| it.host.as_deref().is_some_and(is_here));
+        taken.extend(planned.filter_map(|it| it.port).chain(spec.port));
+        let mut take = |default: u16| {
+            let port = (default..u16::MAX).find(|port| !taken.contains(port)).unwrap_or(u16::MAX);
+            taken.push(port);
+            port
+        };
+        let internal = spec.port.unwrap_or_else(|| take(7171));
+        let ports = Ports { client: take(7071), internal, http: take(8071), kafka: take(9092) };
+        let mut broker = Self { id, initial: false, names: vec![host.clone()], host, ports };
+        if is_loopback(&broker.host) {
+            broker.add_names(["localhost", "127.0.0.1"]);
+        }
+        Ok(broker)
+    }
+
+    pub(super) fn add_names<'a>(&mut self, names: impl IntoIterator<Item = &'a str>) {
+        for name in names.into_iter().map(|name| name.trim_matches(['[', ']'])) {
+            if !self.names.iter().any(|known| known.eq_ignore_ascii_case(name)) {
+                self.names.push(name.to_owned());
+            }
+        }
+    }
+
+    pub(super) fn address(&self, port: u16) -> String {
+        HostPort { host: self.host.clone(), port }.to_string()
+    }
+
+    fn bind_address(&self, port: u16) -> String {
+        match &self.host {
+            host if is_loopback(host) => self.address(port),
+            host if host.contains(':') => format!("[::]:{port}"),
+            _ => format!("0.0.0.0:{port}"),
+        }
+    }
+}
+
+impl Directory {
+    /// Returns the `tls` section of one of a broker's listeners.
+    pub(crate) fn tls_section(&self, id: u32, listener: Endpoint) -> Table {
+        let file = |name: &str| self.broker_dir(id).join(name).display().to_string();
+        let stem = if listener == Endpoint::Internal { "broker" } else { "server" };
+        let mut keys = vec![
+            ("mode", "require".to_owned()),
+            ("cert", file(&format!("{stem}.pem"))),
+            ("key", file(&format!("{stem}.key"))),
+        ];
+        match listener {
+            Endpoint::Internal => keys.push(("client_ca", file("brokers-ca.pem"))),
+            // Health probes usually cannot send a certificate.
+            Endpoint::Http => keys.push(("client_auth", "none".to_owned())),
+            _ => keys.extend([
+                ("client_ca", file("clients-ca.pem")),
+                ("client_auth", "required".into()),
+            ]),
+        }
+        keys.into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect()
+    }
+
+    /// Returns the text of a broker's `tidelog.toml`.
+    pub(super) fn configuration(&self, broker: &Broker) -> String {
+        let (id, all) = (broker.id, self.manifest.brokers.iter());
+        let internal = |it: &Broker| it.address(it.ports.internal);
+        let (key, peers): (_, Vec<String>) = if broker.initial {
+            let initial = all.filter(|it| it.initial);
+            ("initial_brokers", initial.map(|it| format!("{}@{}", it.id, internal(it))).collect())
+        } else {
+            ("seeds", all.filter(|it| it.id != id).map(internal).collect())
+        };
+        let data_dir = Value::from(self.broker_dir(id).join("data").display().to_string());
+        let mut text = format!(
+            "# Broker {id} of cluster {}. Update the paths if you move this directory.\n\
+             broker_id = {id}\ndata_dir = {data_dir}\n{key} = {}\n",
+            self.name(),
+            Value::from(peers),
+        );
+        for (name, port) in [
+            (Endpoint::Client, broker.ports.client),
+            (Endpoint::Internal, broker.ports.internal),
+            (Endpoint::Http, broker.ports.http),
+            (Endpoint::Kafka, broker.ports.kafka),
+        ] {
+            let (bind, advertised) = (broker.bind_address(port), broker.address(port));
+            text += &format!(
+                "\n[listener.{name}]\nbind = \"{bind}\"\nadvertised = \"{advertised}\"\n\
+                 \n[listener.{name}.tls]\n{}",
+                self.tls_section(id, name)
+            );
+        }
+        text
+    }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}

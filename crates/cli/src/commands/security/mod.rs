@@ -1,0 +1,70 @@
+//! `tidelog security`: creates and renews a cluster's certificates, and shows its TLS state.
+
+mod init;
+mod issue;
+mod rotate;
+mod status;
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use serde::Serialize;
+
+use crate::terminal::{Failure, Globals, Page, block_on, shell_word};
+
+/// The longest lifetime of a certificate.
+const DAYS_MAX: i64 = 36_500;
+
+/// Create and renew TLS certificates, and show the cluster's TLS state.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SecurityCommand {
+    /// Create the CAs, certificates and broker configurations for a cluster that requires TLS
+    Init(init::InitArgs),
+    /// Add a broker or client, or renew its certificates
+    Issue(issue::IssueArgs),
+    /// Replace the CAs without downtime, in three steps
+    RotateCa(rotate::RotateArgs),
+    /// Show the TLS state of every listener, and whether it is safe to move to the next mode
+    Status,
+}
+
+/// Runs a `security` subcommand.
+pub(crate) fn run(globals: &Globals, command: SecurityCommand) -> Result<ExitCode, Failure> {
+    match command {
+        SecurityCommand::Init(args) => init::run(&args)?.print(globals, "security.init"),
+        SecurityCommand::Issue(args) => issue::run(&args)?.print(globals, "security.issue"),
+        SecurityCommand::RotateCa(args) => rotate::run(&args)?.print(globals, "security.rotate-ca"),
+        SecurityCommand::Status => block_on(status::run(globals)),
+    }
+}
+
+/// The result of a command that writes certificates.
+#[derive(Debug, Serialize)]
+struct Written {
+    /// The directory that holds the new files.
+    dir: String,
+    /// What was written and what the operator must do next, line by line.
+    instructions: Vec<String>,
+}
+
+impl Written {
+    fn new(dir: &Path, instructions: Vec<String>) -> Self {
+        Self { dir: dir.display().to_string(), instructions }
+    }
+
+    fn print(&self, globals: &Globals, kind: &'static str) -> Result<ExitCode, Failure> {
+        let page = || self.instructions.iter().fold(Page::new(), |page, line| page.sentence(line));
+        globals.output().item(kind, self, |_| page())?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn quoted(path: &Path) -> String {
+    shell_word(&path.to_string_lossy())
+}
+
+/// Returns the command that starts the broker whose files are in `dir`.
+fn start_command(dir: &Path) -> String {
+    format!("  tidelog server -c {}", quoted(&dir.join("tidelog.toml")))
+}

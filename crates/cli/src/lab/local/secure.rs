@@ -1,0 +1,80 @@
+//! Adds TLS to the cluster of `tidelog dev --secure`.
+
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use tidelog_broker::Endpoint;
+use tidelog_tls::Certificate;
+
+use super::{Broker, LocalCluster};
+use crate::certificates::{ADMIN, BrokerSpec, DEFAULT_DAYS, Directory};
+use crate::terminal::{Failure, TlsOptions};
+
+/// A restart renews the certificates that expire within this time.
+const RENEWAL_MARGIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// How clients connect to a secure cluster.
+pub(super) struct Access {
+    /// The options for the command line.
+    pub(super) options: TlsOptions,
+    /// The settings for Kafka clients.
+    pub(super) kafka: String,
+}
+
+/// Makes the brokers require TLS and client certificates, with the certificates in `root`. Creates
+/// those on the first run. The HTTP listeners stay in plaintext, on the loopback address.
+pub(super) fn secure(cluster: &LocalCluster, root: &Path) -> Result<Access, Failure> {
+    let specs: Vec<BrokerSpec> = cluster.brokers().iter().map(spec).collect();
+    let mut directory = match Directory::exists(root) {
+        true => Directory::open(root)?,
+        false => Directory::init(root, "dev", &specs, DEFAULT_DAYS)?,
+    };
+    for (broker, spec) in cluster.brokers().iter().zip(&specs) {
+        if needs_renewal(&directory.broker_dir(spec.id).join("broker.pem")) {
+            directory.issue_broker(spec, &[], None)?;
+        }
+        configure(broker, &directory)?;
+    }
+    let admin = directory.client_dir(ADMIN);
+    if needs_renewal(&admin.join("client.pem")) {
+        directory.issue_client(ADMIN, None)?;
+    }
+    Ok(Access { options: directory.client_options(ADMIN), kafka: kafka_settings(&admin) })
+}
+
+fn spec(broker: &Broker) -> BrokerSpec {
+    let ports = broker.ports();
+    BrokerSpec { id: broker.id(), host: Some(ports.host.to_string()), port: Some(ports.internal) }
+}
+
+fn needs_renewal(path: &Path) -> bool {
+    !Certificate::read(path).is_ok_and(|it| it.not_after > SystemTime::now() + RENEWAL_MARGIN)
+}
+
+/// Appends the `tls` sections to the configuration file that the cluster has just written.
+fn configure(broker: &Broker, directory: &Directory) -> Result<(), Failure> {
+    let path = broker.config();
+    let failed = |err| Failure::because(format!("cannot update {}", path.display()), &err);
+    let mut text = std::fs::read_to_string(path).map_err(failed)?;
+    for name in [Endpoint::Client, Endpoint::Internal, Endpoint::Kafka] {
+        text += &format!("\n[listener.{name}.tls]\n{}", directory.tls_section(broker.id(), name));
+    }
+    std::fs::write(path, text).map_err(failed)
+}
+
+fn kafka_settings(client: &Path) -> String {
+    let dir = client.display();
+    format!(
+        "and, for librdkafka:\n\n  \
+         security.protocol=SSL\n  \
+         ssl.ca.location={dir}/ca.pem\n  \
+         ssl.certificate.location={dir}/client.pem\n  \
+         ssl.key.location={dir}/client.key\n\n\
+         or, for Java:\n\n  \
+         security.protocol=SSL\n  \
+         ssl.truststore.type=PEM\n  \
+         ssl.truststore.location={dir}/ca.pem\n  \
+         ssl.keystore.type=PEM\n  \
+         ssl.keystore.location={dir}/keystore.pem\n"
+    )
+}
