@@ -82,6 +82,7 @@ async fn what_is_written_now_is_among_them() {
     let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
     let kafka_address = kafka::enable(&mut stage);
     stage.start_all().await;
+    remove_a_broker(&mut stage).await;
     let answers = write(&stage, &kafka_address).await;
     let kafka_answers = kafka::answers(&stage, &kafka_address).await;
     stage.cluster.stop_all(WAIT_MAX).await.unwrap();
@@ -114,6 +115,14 @@ fn formats() -> String {
     let is_on_disk = |line: &&str| ON_DISK.iter().any(|name| line.starts_with(name));
     let codecs = format!("codecs\t{}", CODECS.join(" "));
     told.lines().filter(is_on_disk).chain([&codecs[..]]).map(|line| format!("{line}\n")).collect()
+}
+
+/// Adds and removes a broker, so that the metadata holds the time of a removal.
+async fn remove_a_broker(stage: &mut Stage) {
+    let (id, first) = (stage.join().await, stage.cluster.broker(1).ports().client_address());
+    run(&["cluster", "drain", &id.to_string(), "-b", &first]).succeeded();
+    stage.cluster.broker_mut(id).kill().unwrap();
+    run(&["cluster", "remove", &id.to_string(), "--yes", "-b", &first]).succeeded();
 }
 
 /// Writes data of every kind to a new cluster and returns the output of the commands.
