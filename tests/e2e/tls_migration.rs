@@ -1,0 +1,162 @@
+//! A cluster under load moves from plaintext to TLS, and then replaces its certificates and CAs.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use tidelog_client::{Client, Error, Position, Record, Tls, Until};
+use tokio::task::JoinHandle;
+
+use crate::command::run;
+use crate::stage::{Stage, TOPIC, WAIT_MAX, until, within};
+
+/// The number of keys, which spread the records over the partitions.
+const KEYS: u32 = 16;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_send_fails_and_no_record_is_lost() {
+    let mut stage = Stage::ready().await;
+    let certs = stage.dir().join("certs");
+    let (dir, admin) = (certs.to_str().unwrap(), certs.join("clients/admin"));
+    run(&["security", "init", dir, "--brokers", "1@127.0.0.1,2@127.0.0.1,3@127.0.0.1"]).succeeded();
+
+    let plain = Sender::start(stage.client().await, "plain").await;
+    restart_all(&mut stage, &certs, "accept", &plain).await;
+    restart_all(&mut stage, &certs, "prefer", &plain).await;
+    let secure = Sender::start(connect(&stage, Some(&admin)).await.unwrap(), "secure").await;
+    let sent_plain = plain.finish().await;
+    restart_all(&mut stage, &certs, "require", &secure).await;
+    let rejected = connect(&stage, None).await.unwrap_err().to_string();
+    assert!(rejected.contains("requires TLS"), "{rejected}");
+
+    let old = stage.dir().join("old");
+    fs::create_dir(&old).unwrap();
+    for file in ["client.pem", "client.key"] {
+        fs::copy(admin.join(file), old.join(file)).unwrap();
+    }
+    for (id, step) in (1..).zip(["add", "reissue", "retire"]) {
+        let logged = [1, 2, 3].map(|id| log(&stage, id).len());
+        run(&["security", "rotate-ca", dir, step]).succeeded();
+        until("every broker has loaded the files", async || {
+            (1..).zip(logged).all(|(id, from)| has_reloaded(&log(&stage, id)[from..]))
+        })
+        .await;
+        // Open connections keep their certificates, so force new ones.
+        restart(&mut stage, id, &secure).await;
+    }
+    fs::copy(admin.join("ca.pem"), old.join("ca.pem")).unwrap();
+    let rejected = connect(&stage, Some(&old)).await.unwrap_err().to_string();
+    assert!(rejected.contains("does not trust the CA that signed our certificate"), "{rejected}");
+
+    let sent = BTreeMap::from([("plain", sent_plain), ("secure", secure.finish().await)]);
+    let client = connect(&stage, Some(&admin)).await.unwrap();
+    let stored = within("the topic is read", read_numbers(&client)).await;
+    for (name, count) in sent {
+        for key in 0..KEYS {
+            let expected = Vec::from_iter(0..count);
+            assert_eq!(stored[&format!("{name}-{key}")], expected, "{name}, key {key}");
+        }
+    }
+}
+
+/// A producer that sends the numbers 0, 1, 2 and so on to each key, and panics if a send fails.
+struct Sender {
+    acked: Arc<AtomicU32>,
+    should_stop: Arc<AtomicBool>,
+    task: JoinHandle<()>,
+}
+
+impl Sender {
+    async fn start(client: Client, name: &'static str) -> Self {
+        let producer = client.producer().build().await.unwrap();
+        let (acked, should_stop) = (Arc::<AtomicU32>::default(), Arc::<AtomicBool>::default());
+        let (count, stop) = (Arc::clone(&acked), Arc::clone(&should_stop));
+        let task = tokio::spawn(async move {
+            while !stop.load(Ordering::Relaxed) {
+                let number = count.load(Ordering::Relaxed).to_string();
+                let record =
+                    |key| Record::to(TOPIC).key(format!("{name}-{key}")).value(number.clone());
+                for sent in producer.send_all((0..KEYS).map(record).collect::<Vec<_>>()).await {
+                    sent.unwrap();
+                }
+                count.fetch_add(1, Ordering::Relaxed);
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        });
+        Self { acked, should_stop, task }
+    }
+
+    async fn wait_for_more_acks(&self) {
+        let goal = self.acked.load(Ordering::Relaxed) + 5;
+        until("more records are acked", async || {
+            assert!(!self.task.is_finished(), "a send failed");
+            self.acked.load(Ordering::Relaxed) >= goal
+        })
+        .await;
+    }
+
+    /// Returns how many numbers were acked.
+    async fn finish(self) -> u32 {
+        self.should_stop.store(true, Ordering::Relaxed);
+        within("the producer stops", self.task).await.unwrap();
+        self.acked.load(Ordering::Relaxed)
+    }
+}
+
+async fn connect(stage: &Stage, files: Option<&Path>) -> Result<Client, Error> {
+    let builder = Client::builder(stage.cluster.bootstrap()).connect_timeout(WAIT_MAX);
+    let Some(dir) = files else { return builder.connect().await };
+    let tls = Tls::new().ca(dir.join("ca.pem"));
+    builder.tls(tls.certificate(dir.join("client.pem"), dir.join("client.key"))).connect().await
+}
+
+/// Restarts each broker with this mode on its client and internal listeners.
+async fn restart_all(stage: &mut Stage, certs: &Path, mode: &str, sender: &Sender) {
+    for id in 1..=3 {
+        let file = |name| certs.join(format!("broker-{id}/{name}")).display().to_string();
+        let variables = [
+            ("CLIENT_TLS_MODE", mode.to_owned()),
+            ("CLIENT_TLS_CERT", file("server.pem")),
+            ("CLIENT_TLS_KEY", file("server.key")),
+            ("CLIENT_TLS_CLIENT_CA", file("clients-ca.pem")),
+            ("CLIENT_TLS_CLIENT_AUTH", "required".to_owned()),
+            ("INTERNAL_TLS_MODE", mode.to_owned()),
+            ("INTERNAL_TLS_CERT", file("broker.pem")),
+            ("INTERNAL_TLS_KEY", file("broker.key")),
+            ("INTERNAL_TLS_CLIENT_CA", file("brokers-ca.pem")),
+        ];
+        let variables = variables.map(|(name, value)| (format!("TIDELOG_LISTENER_{name}"), value));
+        stage.cluster.broker_mut(id).set_variables(variables.into());
+        restart(stage, id, sender).await;
+    }
+}
+
+async fn restart(stage: &mut Stage, id: u32, sender: &Sender) {
+    stage.cluster.broker_mut(id).stop(WAIT_MAX).await.unwrap();
+    stage.start_all().await;
+    sender.wait_for_more_acks().await;
+}
+
+fn log(stage: &Stage, id: u32) -> String {
+    fs::read_to_string(stage.cluster.broker(id).log()).unwrap()
+}
+
+fn has_reloaded(log: &str) -> bool {
+    let reloads = || log.lines().filter(|line| line.contains("reloaded the TLS certificates"));
+    ["client", "internal"].iter().all(|listener| reloads().any(|line| line.contains(listener)))
+}
+
+/// The numbers of each key, in the order of the log.
+async fn read_numbers(client: &Client) -> BTreeMap<String, Vec<u32>> {
+    let reader = client.reader().topic(TOPIC, Position::Earliest).until(Until::End);
+    let (mut reader, mut numbers) = (reader.build().await.unwrap(), BTreeMap::<_, Vec<_>>::new());
+    while let Some(record) = reader.recv().await.unwrap() {
+        let [key, value] =
+            [record.key, record.value].map(|it| String::from_utf8(it.unwrap().to_vec()).unwrap());
+        numbers.entry(key).or_default().push(value.parse().unwrap());
+    }
+    numbers
+}
