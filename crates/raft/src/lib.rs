@@ -140,7 +140,7 @@ pub use environment::executor::{
 pub use environment::ticker::Ticker;
 #[doc(hidden)]
 pub use link::decoders;
-pub use link::handshake::{PeerIdentity, handshake};
+pub use link::handshake::{PeerIdentity, handshake, handshake_with};
 pub use link::peer::PeerStatus;
 pub use link::reachability::OneWayLink;
 pub use link::server::{Introduce, RaftServer};

@@ -33,7 +33,10 @@ impl ClientTls {
     /// If a file is unusable, the key does not match, or the certificate is not valid now.
     pub fn load(ca: Option<PathBuf>, files: Option<KeyFiles>) -> Result<Self, Error> {
         let load = move |seen: &mut Seen| {
-            let roots = ca.as_deref().map_or_else(system_roots, |ca| read_roots(ca, seen))?;
+            let roots = match &ca {
+                Some(ca) => read_roots(ca, seen)?,
+                None => system_roots(seen)?,
+            };
             let identity = files.as_ref().map(|files| files.read(seen)).transpose()?;
             Ok(client_config(builder().with_root_certificates(roots), identity.as_ref()))
         };
@@ -72,9 +75,11 @@ impl ClientTls {
     }
 }
 
-fn system_roots() -> Result<Arc<RootCertStore>, Error> {
+fn system_roots(seen: &mut Seen) -> Result<Arc<RootCertStore>, Error> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let certificates = rustls_native_certs::load_native_certs().certs;
+    seen.extend(certificates.iter().cloned());
+    roots.add_parsable_certificates(certificates);
     if roots.is_empty() {
         let problem = Problem::Malformed("it has no certificates: specify a CA file".to_owned());
         return Err(problem.in_file(Path::new("the operating system's CA store")));

@@ -6,12 +6,12 @@ use anstyle::{AnsiColor, Style};
 use tidelog_broker::config::{UnknownVariable, unknown_variables};
 use tidelog_broker::logging::escape_controls;
 
-use super::{Color, Failure, tls};
+use super::{Color, Failure};
 
 /// Returns the `TIDELOG_*` environment variables that are set but that Tidelog does not use.
 pub(crate) fn ignored_variables() -> Vec<UnknownVariable> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    unknown_variables(names.filter(|name| !tls::VARIABLES.contains(&name.as_str())))
+    unknown_variables(names)
 }
 
 /// Prints why a command failed.

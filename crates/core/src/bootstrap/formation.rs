@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tidelog_raft::PeerIdentity;
+use tidelog_raft::{PeerIdentity, handshake_with};
 use tidelog_state::metadata::{ClusterId, check_levels};
 use tidelog_types::{BrokerId, FeatureLevel, Incarnation, NodeId, canary};
 use tokio::time::{Instant, sleep};
@@ -196,7 +196,7 @@ async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Respo
     let others = config.initial_brokers.iter().filter(|one| one.id != config.broker());
     let requests = others.map(|one| async move {
         let address = one.address.to_string();
-        let answer = tidelog_raft::handshake(&*env.node.connector, &address, me).await;
+        let answer = handshake_with(&*env.node.connector, &address, Some(one.id), me).await;
         (one.id, answer.map_err(|err| err.to_string()))
     });
     let answers: Responses = join_all(requests).await.into_iter().collect();

@@ -45,6 +45,9 @@ pub(super) fn load(
         );
         return Err(ConfigError { place, problem });
     }
+    if let Some(problem) = loading.tls_without_mode() {
+        return Err(ConfigError { place, problem });
+    }
     loading.config.check().map_err(|error| ConfigError { place, ..error })?;
     Ok(loading.config)
 }
@@ -55,6 +58,15 @@ struct Loading {
 }
 
 impl Loading {
+    /// Describes a `tls` section that has keys but no `mode`. The default mode is `off`, so the
+    /// listener would serve plaintext to an operator who expects TLS.
+    fn tls_without_mode(&self) -> Option<String> {
+        let sections = self.given.iter().filter_map(|key| key.split_once(".tls."));
+        let mut modes = sections.map(|(listener, _)| format!("{listener}.tls.mode"));
+        let missing = modes.find(|mode| !self.given.contains(&mode.as_str()))?;
+        Some(format!("{missing} is missing: set it to require, or to off for plaintext"))
+    }
+
     fn read_file(&mut self, place: &str, text: &str) -> Result<(), ConfigError> {
         let wrong = |problem| ConfigError { place: place.to_owned(), problem };
         let table: toml::Table = text.parse().map_err(|err: toml::de::Error| {

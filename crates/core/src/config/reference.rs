@@ -72,6 +72,15 @@ mod tests {
         config.kafka.bind.clone_from(&dial);
         config.kafka.advertised.clone_from(&dial);
         config.listener.http.advertised = dial;
+        let tls = &mut config.tls;
+        for listener in [&mut tls.client, &mut tls.internal, &mut tls.http, &mut tls.kafka] {
+            let file = Some(std::path::PathBuf::from("f"));
+            (listener.cert, listener.key, listener.client_ca) = (file.clone(), file.clone(), file);
+        }
+        // The internal listener always requires a certificate, so it has no such key.
+        for listener in [&mut tls.client, &mut tls.http, &mut tls.kafka] {
+            listener.client_auth = crate::config::ClientAuth::Required;
+        }
         let mut fields = Vec::new();
         flatten("", &config.print().parse().unwrap(), &mut fields);
         fields.sort();

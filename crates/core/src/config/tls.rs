@@ -147,6 +147,7 @@ mod tests {
         let http = "HTTP_TLS_MODE=require HTTP_TLS_CERT=c HTTP_TLS_KEY=k";
         for (keys, expected) in [
             ("HTTP_TLS_MODE=on".to_owned(), "`off`, `accept`, `prefer` or `require`"),
+            ("HTTP_TLS_CERT=c HTTP_TLS_KEY=k".to_owned(), "listener.http.tls.mode is missing"),
             ("KAFKA_TLS_MODE=accept".to_owned(), "listener.kafka.tls.cert is missing"),
             ("CLIENT_TLS_MODE=accept CLIENT_TLS_CERT=c".to_owned(), "client.tls.key is missing"),
             (http.replace("HTTP", "INTERNAL"), "listener.internal.tls.client_ca is missing"),

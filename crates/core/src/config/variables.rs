@@ -7,7 +7,7 @@ use super::keys::{KEYS, Key};
 const PREFIX: &str = "TIDELOG_";
 
 /// The variables that the CLI reads, without the prefix.
-const CLI: [&str; 3] = ["BOOTSTRAP", "CONFIG", "CONTEXT"];
+const CLI: [&str; 7] = ["BOOTSTRAP", "CONFIG", "CONTEXT", "TLS", "TLS_CA", "TLS_CERT", "TLS_KEY"];
 
 /// The variables of our build, tests and deploy scripts, without the prefix.
 const TOOLING: [&str; 11] = [

@@ -404,7 +404,7 @@ These limits bound a broker's memory. The maximum is the sum of:
 - `storage.tail_cache`, and {} for entries that wait for a slow disk
 - {IN_FLIGHT_COPIES} x `limits.in_flight_bytes`, {FETCH_COPIES} x `limits.fetch_bytes` and `limits.receive_bytes`
 - an HTTP/2 window or Kafka buffers of {} for each of `limits.connections`
-- {} more for each of `limits.connections`, if the client or Kafka listener accepts TLS
+- {} for each connection that a listener with TLS allows, including the internal one
 - {} for each of `limits.calls`, and {} for each of `limits.fetch_streams`
 - {} for decompression, and {} for subscriptions
 - `storage.compact_keys` and {} for compaction

@@ -107,8 +107,7 @@ impl TlsListener {
     #[inline(never)]
     pub fn negotiate(&self, io: BoxedIo, peer: Option<SocketAddr>) -> BoxFuture<'_, Negotiated> {
         Box::pin(async move {
-            let negotiated = timeout(limits::HANDSHAKE_TIMEOUT, self.try_negotiate(io)).await;
-            match negotiated.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            match self.try_negotiate(io).await {
                 Ok(rejected @ Negotiated::NeedsTls(_)) => {
                     self.reject(peer, &"the client uses plaintext, but tls.mode is require");
                     rejected
@@ -125,7 +124,11 @@ impl TlsListener {
     async fn try_negotiate(&self, io: BoxedIo) -> io::Result<Negotiated> {
         // Later reads bypass this one-byte buffer.
         let mut io = BufReader::with_capacity(1, io);
-        let Ok(&[first]) = io.fill_buf().await else {
+        // A plaintext Kafka client may connect long before it sends its first request.
+        let may_idle = self.name == Endpoint::Kafka && self.mode != TlsMode::Require;
+        let idle_max =
+            if may_idle { limits::KAFKA_IDLE_TIMEOUT } else { limits::HANDSHAKE_TIMEOUT };
+        let Ok(Ok(&[first])) = timeout(idle_max, io.fill_buf()).await else {
             // Load balancers check a port by connecting and closing at once.
             return Ok(Negotiated::Closed);
         };
@@ -135,10 +138,15 @@ impl TlsListener {
                 _ => Negotiated::Plaintext(Box::new(io), self.plaintext_connections.count()),
             });
         }
-        let (stream, certificate) = match &self.acceptor {
-            Acceptor::Clients(tls) => tls.accept(io).await?,
-            Acceptor::Brokers(tls) => tls.accept(io).await.map(|(io, it)| (io, Some(it)))?,
+        let handshake = async {
+            match &self.acceptor {
+                Acceptor::Clients(tls) => tls.accept(io).await,
+                Acceptor::Brokers(tls) => tls.accept(io).await.map(|(io, it)| (io, Some(it))),
+            }
         };
+        let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out");
+        let (stream, certificate) =
+            timeout(limits::HANDSHAKE_TIMEOUT, handshake).await.map_err(timed_out)??;
         Ok(Negotiated::Tls(Box::new(stream), PeerCertificate(certificate.map(Arc::new))))
     }
 

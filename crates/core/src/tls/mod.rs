@@ -21,7 +21,7 @@ use self::connector::TlsConnector;
 pub use self::listener::{Negotiated, TlsListener};
 use self::revocation::Revocations;
 use crate::config::{Settings, TlsMode};
-use crate::{Endpoint, Environment, StartError};
+use crate::{Endpoint, Environment, StartError, limits};
 
 /// The verified certificate of a connection's client, if it sent one. The gRPC front end attaches
 /// this to every request of the connection.
@@ -86,11 +86,17 @@ impl Tls {
         self.listeners.iter().map(AsRef::as_ref)
     }
 
-    /// The memory that TLS adds to the client connections, in bytes.
-    pub(crate) fn memory_bytes_max(&self, connections: u32) -> u64 {
-        let serves_clients = [Endpoint::Client, Endpoint::Kafka].map(|name| self.listener(name));
-        let connections = if serves_clients.iter().any(Option::is_some) { connections } else { 0 };
-        u64::from(connections) * tidelog_tls::CONNECTION_BYTES as u64
+    /// The most memory that TLS adds, in bytes. The gRPC and Kafka listeners share `clients`
+    /// connections.
+    pub(crate) fn memory_bytes_max(&self, clients: u32) -> u64 {
+        let shares = [
+            (&[Endpoint::Client, Endpoint::Kafka][..], clients as usize),
+            (&[Endpoint::Internal], limits::INTERNAL_CONNECTIONS_MAX),
+            (&[Endpoint::Http], limits::HTTP_CONNECTIONS_MAX),
+        ];
+        let uses_tls = |names: &[Endpoint]| self.listeners().any(|it| names.contains(&it.name()));
+        let connections = shares.into_iter().filter(|(names, _)| uses_tls(names)).map(|it| it.1);
+        (connections.sum::<usize>() * tidelog_tls::CONNECTION_BYTES) as u64
     }
 
     /// Reads the certificate files again at a fixed interval. Never completes.

@@ -3,7 +3,7 @@
 //! The metadata records when each broker was removed. A certificate for that id that became valid
 //! earlier is revoked. So reusing the id takes a new certificate, and the old one stays revoked.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use tidelog_state::metadata::Machine;
@@ -12,17 +12,18 @@ use tokio::sync::watch;
 
 /// Checks certificates against this broker's copy of the metadata.
 #[derive(Debug, Default)]
-pub(crate) struct Revocations(OnceLock<watch::Receiver<Arc<Machine>>>);
+pub(crate) struct Revocations(watch::Sender<Option<watch::Receiver<Arc<Machine>>>>);
 
 impl Revocations {
     /// Supplies the metadata. Until then, no certificate counts as revoked.
     pub(crate) fn follow(&self, metadata: watch::Receiver<Arc<Machine>>) {
-        self.0.get_or_init(|| metadata);
+        self.0.send_replace(Some(metadata));
     }
 
     /// Fails, with the reason, if the certificate is revoked.
     pub(crate) fn check(&self, certificate: &Certificate) -> Result<(), String> {
-        let revoked = self.0.get().is_some_and(|it| is_revoked(&it.borrow(), certificate));
+        let revoked =
+            self.0.borrow().as_ref().is_some_and(|it| is_revoked(&it.borrow(), certificate));
         match &certificate.broker {
             Some(name) if revoked => Err(format!(
                 "the certificate of broker {} was issued before that broker was removed from the \
@@ -35,7 +36,9 @@ impl Revocations {
 
     /// Completes once the certificate is revoked.
     pub(crate) async fn revoked(&self, certificate: &Certificate) {
-        if let Some(mut metadata) = self.0.get().cloned()
+        // A starting broker accepts connections before it has opened its metadata.
+        let metadata = self.0.subscribe().wait_for(Option::is_some).await.map(|it| it.clone()).ok();
+        if let Some(mut metadata) = metadata.flatten()
             && metadata.wait_for(|machine| is_revoked(machine, certificate)).await.is_ok()
         {
             return;

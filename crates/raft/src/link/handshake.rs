@@ -47,6 +47,19 @@ pub async fn handshake(
     address: &str,
     me: &PeerIdentity,
 ) -> io::Result<PeerIdentity> {
+    handshake_with(connector, address, None, me).await
+}
+
+/// Like [`handshake`]. If `connector` authenticates brokers, only `expected` may respond.
+///
+/// # Errors
+/// The broker is unreachable, is another one, or does not respond within a second.
+pub async fn handshake_with(
+    connector: &dyn Connector,
+    address: &str,
+    expected: Option<BrokerId>,
+    me: &PeerIdentity,
+) -> io::Result<PeerIdentity> {
     let request = v1::IntroduceRequest {
         broker_id: me.broker.0,
         cluster_id: me.cluster_id.clone().unwrap_or_default(),
@@ -54,7 +67,7 @@ pub async fn handshake(
         incarnation: me.incarnation.map_or(0, |incarnation| incarnation.0),
     };
     let ask = async {
-        let channel = channel::open(connector, address, None).await?;
+        let channel = channel::open(connector, address, expected).await?;
         let response = RaftServiceClient::new(channel).introduce(request).await;
         response
             .map(tonic::Response::into_inner)
