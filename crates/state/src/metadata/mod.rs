@@ -51,6 +51,7 @@ mod assignment;
 mod broker;
 mod change;
 mod command;
+mod command_encoding;
 mod config;
 mod config_key;
 mod config_overrides;

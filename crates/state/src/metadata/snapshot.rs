@@ -35,7 +35,7 @@ use tidelog_types::{
     BrokerId, FeatureLevel, Incarnation, NodeId, Term, Timestamp, TopicId, TopicName,
 };
 
-use super::command::{read_raised_level, read_registration, write_registration};
+use super::command_encoding::{read_raised_level, read_registration, write_registration};
 use super::config_overrides::Catalog;
 use super::{
     Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState, Topic,
