@@ -26,6 +26,8 @@ async fn no_send_fails_and_no_record_is_lost() {
     let plain = Sender::start(stage.client().await, "plain").await;
     restart_all(&mut stage, &certs, "accept", &plain).await;
     restart_all(&mut stage, &certs, "prefer", &plain).await;
+    let status = run(&["security", "status", "-b", &stage.cluster.bootstrap().join(",")]);
+    assert_eq!(status.code, 10, "a plaintext client makes `require` unsafe: {status:#?}");
     let secure = Sender::start(connect(&stage, Some(&admin)).await.unwrap(), "secure").await;
     let sent_plain = plain.finish().await;
     restart_all(&mut stage, &certs, "require", &secure).await;

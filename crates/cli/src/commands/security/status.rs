@@ -11,7 +11,7 @@ use tidelog_client::admin::{BrokerDescription, ListenerTls};
 use tidelog_tls::format_time;
 
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Page, Target, or_dash, plural};
+use crate::terminal::{Column, Exit, Failure, Globals, Page, Target, or_dash, plural};
 
 /// The modes, in the order of a migration.
 const MODES: [&str; 4] = ["off", "accept", "prefer", "require"];
@@ -70,7 +70,9 @@ pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     let next_steps = LISTENERS.iter().filter_map(|name| next_step(name, &brokers)).collect();
     let status = Status { brokers, next_steps };
     globals.output().item("security.status", &status, |_| status.page(uses_tls))?;
-    Ok(ExitCode::SUCCESS)
+    let is_safe = status.brokers.iter().all(|broker| broker.problem.is_none())
+        && status.next_steps.iter().all(|step| step.safe);
+    Ok(if is_safe { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
 }
 
 async fn ask(client: &Client, broker: &BrokerDescription) -> BrokerStatus {
