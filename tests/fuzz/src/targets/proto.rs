@@ -78,7 +78,7 @@ messages! {
     SurveyResponse, GroupStanding, UnsafeRecoverRequest, UnsafeRecoverResponse, RecoveredGroup,
     DeadBroker, RebuiltOn, OneWayLink, SetReplicationFactorRequest, SetReplicationFactorResponse,
     DescribeTopicDefaultsRequest, DescribeTopicDefaultsResponse, AlterTopicDefaultsRequest,
-    AlterTopicDefaultsResponse,
+    AlterTopicDefaultsResponse, ListenerTls,
 }
 
 /// The first input byte selects the message type, and the rest is the message.
