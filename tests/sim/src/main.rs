@@ -76,6 +76,8 @@ mod steward;
 #[cfg(tokio_unstable)]
 mod surroundings;
 #[cfg(tokio_unstable)]
+mod torn_tail_wait;
+#[cfg(tokio_unstable)]
 mod trace;
 #[cfg(tokio_unstable)]
 mod trimming;

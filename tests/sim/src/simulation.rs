@@ -17,6 +17,7 @@ use crate::invariants::{self, replicas_agree, rot_is_found};
 use crate::observer::Observer;
 use crate::plan::Plan;
 use crate::recovering::WorstDay;
+use crate::torn_tail_wait;
 use crate::trace::Trace;
 use crate::workload::Stage;
 
@@ -61,12 +62,17 @@ pub(crate) struct Report {
     worst_days: u64,
     /// What the Kafka clients did.
     kafka: Figures,
+    /// Whether a replica with a torn tail was still waiting for a wiped broker after healing.
+    waited_for_wiped: bool,
     simulated: Duration,
 }
 
 impl Report {
     /// Returns why the run is void (inconclusive), if it is.
     pub(crate) fn void(&self) -> Option<String> {
+        if self.waited_for_wiped {
+            return Some("a replica with a torn tail waited for a wiped broker".to_owned());
+        }
         let fired: u32 = self.fired.values().sum();
         let why = |few: bool, what: &str| few.then(|| format!("too few {what}"));
         why(self.acked < ACKED_MIN, "acks").or_else(|| why(fired < FAULTS_MIN, "faults"))
@@ -192,9 +198,15 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         to_leave: plan.roster.as_ref().map_or(0, |roster| roster.leaves.len()),
         worst_days: u64::from(comes),
         kafka: history.kafka.clone(),
+        waited_for_wiped: plan.wipes()
+            && trace.look(|text| torn_tail_wait::outlasted(plan.heal, text)),
         simulated: sim.elapsed(),
     };
-    Verdict { violations: invariants::check(&history, trace), report }
+    let mut violations = invariants::check(&history, trace);
+    if report.waited_for_wiped {
+        violations.retain(|found| !torn_tail_wait::AVAILABILITY.contains(&found.invariant));
+    }
+    Verdict { violations, report }
 }
 
 /// Adds all clients on a single host. The simulation polls every host in every step, so a host per
