@@ -3,6 +3,7 @@
 Keyword arguments are client configs, with `_` in place of `.`.
 """
 
+import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
@@ -116,7 +117,7 @@ class Rdkafka:
         # Not with the admin client, which crashes on NOT_COORDINATOR (librdkafka issue 5040).
         with closing(Consumer(self._config(group_id=group))) as consumer:
             numbers = consumer.list_topics(topic, TIMEOUT_S).topics[topic].partitions
-            found = consumer.committed([TopicPartition(topic, n) for n in numbers], TIMEOUT_S)
+            found = _committed(consumer, [TopicPartition(topic, n) for n in numbers])
         return {each.partition: each.offset for each in found if each.offset >= 0}
 
     def commit(self, group: str, topic: str, offset: int, partition: int = 0) -> None:
@@ -124,7 +125,7 @@ class Rdkafka:
         offsets = [TopicPartition(topic, partition, offset)]
         consumer = self.consumer(group)
         # The first call waits for the coordinator, which a commit does only briefly.
-        consumer.committed([TopicPartition(topic, partition)], TIMEOUT_S)
+        _committed(consumer, [TopicPartition(topic, partition)])
         consumer.commit(offsets=offsets, asynchronous=False)
 
     def produce(
@@ -229,3 +230,15 @@ def wait_for_shares(members: list[Member], share: int) -> None:
         lambda: all(len(member.partitions()) == share for member in members),
         f"{share} partitions per member",
     )
+
+
+def _committed(consumer: Consumer, partitions: list[TopicPartition]) -> list[TopicPartition]:
+    """Retries NOT_COORDINATOR, which a new cluster returns and librdkafka passes on."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        try:
+            return consumer.committed(partitions, TIMEOUT_S)
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.NOT_COORDINATOR or time.monotonic() > deadline:
+                raise
+        time.sleep(0.1)

@@ -102,6 +102,8 @@ record Scenarios(Clients clients, String topic, String group) {
         try (var consumer = clients.consumer("group.id=" + group, "group.instance.id=static")) {
             consumer.subscribe(List.of(topic));
             Clients.poll(consumer, 1);
+            // A commit leaves out partitions whose position is still being looked up.
+            consumer.assignment().forEach(consumer::position);
             consumer.commitSync();
         }
         try (var admin = clients.admin()) {
