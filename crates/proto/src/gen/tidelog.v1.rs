@@ -1014,6 +1014,7 @@ pub struct StopRisk {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeConfigurationRequest {}
 /// DescribeConfigurationResponse is the configuration of one broker.
+#[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeConfigurationResponse {
     /// Id of the responding broker.

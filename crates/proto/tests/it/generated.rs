@@ -18,6 +18,9 @@ fn generated_code_is_committed() {
     let public = protos(&contract).into_iter().filter(|name| name != RAFT).collect::<Vec<_>>();
 
     let stubs = tonic_prost_build::configure()
+        // The released type has these traits, but prost omits them once a message has a list of
+        // messages.
+        .message_attribute(".tidelog.v1.DescribeConfigurationResponse", "#[derive(Eq, Hash)]")
         .client_mod_attribute(".", "#[cfg(feature = \"client\")]")
         .server_mod_attribute(".", "#[cfg(feature = \"server\")]");
     generate(&contract, &public, stubs, &fresh.path().join("tidelog.v1.rs"));
