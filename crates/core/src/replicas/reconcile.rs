@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A replica is deleted only if the metadata says that its topic is being deleted, or that a move
-//!   has removed it for good (*released* it). It is never deleted just because it is absent from
+//!   has permanently removed (*released*) it. It is never deleted just because it is absent from
 //!   the metadata.
 //! - After a start, the broker catches up with the metadata before it creates a replica or deletes
 //!   a released one. Stale metadata could make it repeat what it did before the restart. Existing

@@ -43,7 +43,7 @@ const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// How long a replica that discarded an incomplete write may block an election while it waits for
 /// unreachable voters. The value is a multiple of the maximum election timeout, and comes to 36 s
-/// by default. That is long enough for a broker to restart. If the broker is gone for good, the
+/// by default. That is long enough for a broker to restart. If the broker never returns, the
 /// Raft group still recovers within a minute.
 const WAIT_ELECTION_TIMEOUTS: u32 = 8;
 
