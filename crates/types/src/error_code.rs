@@ -181,6 +181,20 @@ error_codes! {
     UnreleasedInstanceId = 111, "UNRELEASED_INSTANCE_ID", Invalid;
     /// The broker has no partition assignor with this name.
     UnsupportedAssignor = 112, "UNSUPPORTED_ASSIGNOR", Invalid;
+    /// The broker's `security.authorization` is `off`.
+    SecurityDisabled = 54, "SECURITY_DISABLED", Invalid;
+    /// The caller has used up one of its quotas.
+    QuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", Retry;
+    /// The user or token does not exist.
+    ResourceNotFound = 91, "RESOURCE_NOT_FOUND", Invalid;
+    /// The user already exists.
+    DuplicateResource = 92, "DUPLICATE_RESOURCE", Invalid;
+    /// The user name or password is not allowed.
+    UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL", Invalid;
+    /// The caller's credentials are missing or wrong.
+    Unauthenticated = 1005, "UNAUTHENTICATED", Invalid;
+    /// The credential of an open call has expired or was revoked. A new call authenticates again.
+    ReauthenticationRequired = 1006, "REAUTHENTICATION_REQUIRED", Retry;
 }
 
 impl fmt::Display for ErrorCode {

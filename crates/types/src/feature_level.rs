@@ -35,6 +35,9 @@ impl FeatureLevel {
     /// Removing a broker revokes its TLS certificates.
     pub const TLS: Self = Self(8);
 
+    /// The metadata holds users, API tokens, ACLs and quotas, and brokers write the audit topic.
+    pub const SECURITY: Self = Self(9);
+
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {
@@ -63,7 +66,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 8] = [
+pub const FEATURES: [Feature; 9] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -103,6 +106,11 @@ pub const FEATURES: [Feature; 8] = [
         level: FeatureLevel::TLS,
         name: "tls",
         allows: "revoking a broker's TLS certificates when the broker is removed",
+    },
+    Feature {
+        level: FeatureLevel::SECURITY,
+        name: "security",
+        allows: "users, API tokens, ACLs, quotas and the audit topic",
     },
 ];
 

@@ -50,6 +50,7 @@ macro_rules! display_as_number {
     };
 }
 
+pub mod acl;
 pub mod batch;
 #[cfg(tidelog_faults)]
 pub mod canary;
@@ -67,6 +68,7 @@ mod positions;
 #[cfg(tidelog_faults)]
 pub mod repeats;
 pub mod sync;
+pub mod user;
 
 #[allow(deprecated, reason = "re-exports a former name")]
 pub use deprecated::GroupId;
@@ -79,7 +81,8 @@ pub use ids::{
     TopicId,
 };
 pub use names::{
-    CONSUMER_GROUPS_TOPIC, InvalidTopicName, TOPIC_NAME_BYTES_MAX, TopicName, TopicPartition,
+    AUDIT_TOPIC, CONSUMER_GROUPS_TOPIC, InvalidTopicName, TOPIC_NAME_BYTES_MAX, TopicName,
+    TopicPartition,
 };
 pub use positions::{LogIndex, LogPosition, Offset, Term, Timestamp};
 

@@ -10,6 +10,9 @@ use crate::PartitionId;
 /// The name of the internal topic whose partitions are the coordinators of consumer groups.
 pub const CONSUMER_GROUPS_TOPIC: &str = "__consumer_groups";
 
+/// The name of the topic to which brokers write audit events.
+pub const AUDIT_TOPIC: &str = "__audit";
+
 /// The longest topic name in bytes, as in Kafka.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
