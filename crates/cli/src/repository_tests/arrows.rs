@@ -12,19 +12,20 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("proto", &["types"]),
     ("kafka", &[]),
     ("tls", &["types"]),
+    ("auth", &["types"]),
     ("raft", &["log", "proto", "state", "types"]),
-    ("core", &["log", "proto", "raft", "state", "tls", "types"]),
+    ("core", &["auth", "log", "proto", "raft", "state", "tls", "types"]),
     // Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
-    ("broker", &["core", "kafka", "proto", "types"]),
+    ("broker", &["auth", "core", "kafka", "proto", "types"]),
     ("client", &["proto", "tls", "types"]),
-    ("testing", &["broker", "types"]),
-    ("cli", &["broker", "client", "log", "tls", "types"]),
+    ("testing", &["auth", "broker", "tls", "types"]),
+    ("cli", &["auth", "broker", "client", "log", "tls", "types"]),
     // The checker verifies the other crates, so it must not share code with them.
     ("checker", &[]),
 ];
 
 /// Crates that must not depend on an async runtime or on networking.
-const WITHOUT_RUNTIME: &[&str] = &["types", "state", "log", "kafka", "checker"];
+const WITHOUT_RUNTIME: &[&str] = &["types", "state", "log", "kafka", "auth", "checker"];
 const RUNTIME: &[&str] = &["tokio", "tokio-stream", "tonic", "prost", "futures-util", "openraft"];
 
 struct Manifest {
