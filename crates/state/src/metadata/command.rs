@@ -5,7 +5,7 @@
 
 use tidelog_types::{BrokerId, FeatureLevel, LogPosition, NodeId, RaftGroupId, Term, TopicId};
 
-use super::{BrokerSpec, ClusterId};
+use super::{BrokerSpec, ClusterId, SecurityChange};
 
 /// A command to the metadata Raft group. Every command is safe to propose again if its response was
 /// lost.
@@ -150,6 +150,11 @@ pub enum Command {
         /// Brokers that the proposing broker cannot reach. One of them is chosen to start a
         /// partition's first election only if all the partition's replicas are unreachable.
         unreachable: Vec<BrokerId>,
+    },
+    /// Changes users, tokens, ACLs and quotas atomically. Needs [`FeatureLevel::SECURITY`].
+    ChangeSecurity {
+        /// The changes, which are applied in order.
+        changes: Vec<SecurityChange>,
     },
 }
 

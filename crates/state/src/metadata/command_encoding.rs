@@ -9,6 +9,7 @@
 //!   13 report left        14 drain broker       15 remove broker
 //!   16 finalize upgrade   17 form cluster at a level above the first: cluster, level, brokers
 //!   18 join broker      19 create assigned (target 0: new topic, 1: existing topic)
+//!   20 change security (see `security/encoding.rs`)
 //! ```
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
@@ -17,6 +18,7 @@ use tidelog_types::{
     BrokerId, FeatureLevel, Incarnation, NodeId, PartitionId, RaftGroupId, Term, TopicId,
 };
 
+use super::security::{read_change, write_change};
 use super::{
     Address, AssignmentTarget, BrokerSpec, ClusterId, Command, ConfigChange, ConfigScope,
     LeaderReport, MembersReport, PartitionMove, Software,
@@ -141,6 +143,7 @@ fn write_command(writer: &mut Writer, command: &Command) {
             writer.list(assignments.iter(), |writer, replicas| write_broker_ids(writer, replicas));
             write_broker_ids(writer, unreachable);
         }
+        Command::ChangeSecurity { changes } => writer.tag(20).list(changes.iter(), write_change),
     }
 }
 
@@ -211,6 +214,7 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
             assignments: reader.list(read_broker_ids)?,
             unreachable: read_broker_ids(reader)?,
         },
+        20 => Command::ChangeSecurity { changes: reader.list(read_change)? },
         _ => return Err(reader.malformed()),
     })
 }

@@ -43,6 +43,9 @@ impl Machine {
             Command::CreateAssigned { .. } => {
                 self.require(FeatureLevel::KAFKA, "an explicit replica assignment")
             }
+            Command::ChangeSecurity { .. } => {
+                self.require(FeatureLevel::SECURITY, "changing users, tokens, ACLs or quotas")
+            }
             _ => Ok(()),
         }
     }

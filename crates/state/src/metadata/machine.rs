@@ -1,6 +1,7 @@
 //! The replicated state of the metadata Raft group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tidelog_types::{
     BrokerId, ErrorCode, FeatureLevel, Incarnation, LogPosition, NodeId, PartitionId, ProducerId,
@@ -12,7 +13,8 @@ use super::config_overrides::Catalog;
 use super::{
     AssignmentTarget, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry,
     ConfigOverrides, ConfigScope, Leader, LeaderReport, Outcome, Partition, PartitionState,
-    Rejection, Reply, ScopedConfig, TimestampPolicy, Topic, TopicConfig, TopicState,
+    Rejection, Reply, ScopedConfig, SecurityTables, TimestampPolicy, Topic, TopicConfig,
+    TopicState,
 };
 use crate::DecodeError;
 
@@ -52,6 +54,7 @@ pub struct Machine {
     pub(super) names: BTreeMap<TopicName, TopicId>,
     pub(super) configs: ConfigOverrides,
     pub(super) producer_id_next: i64,
+    pub(super) security: Arc<SecurityTables>,
 }
 
 impl Machine {
@@ -269,6 +272,13 @@ impl Machine {
         }
     }
 
+    /// The users, tokens, ACLs and quotas. The pointer changes only when a command changes them or
+    /// a snapshot is installed.
+    #[must_use]
+    pub const fn security(&self) -> &Arc<SecurityTables> {
+        &self.security
+    }
+
     /// Encodes a snapshot. Equal state machines produce identical bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
@@ -320,6 +330,10 @@ impl Machine {
             Command::AllocateProducerIds { .. } => self.allocate_producer_ids(),
             Command::AddPartitions { topic, partitions, rotation, unreachable } => {
                 self.add_partitions(*topic, *partitions, *rotation, unreachable, changes)
+            }
+            Command::ChangeSecurity { changes } => {
+                self.security = Arc::new(self.security.changed(changes, append_time)?);
+                Ok(Outcome::ConfigsSet)
             }
             Command::CreateAssigned { topic, target, assignments, unreachable } => match target {
                 AssignmentTarget::NewTopic { name, configs } => {

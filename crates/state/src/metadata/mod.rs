@@ -1,4 +1,5 @@
-//! The cluster's metadata: brokers, topics, partition assignments, configs and producer ids.
+//! The cluster's metadata: brokers, topics, partition assignments, configs, producer ids, and the
+//! [`SecurityTables`].
 //!
 //! One Raft group holds the metadata, like Kafka's KRaft quorum (KIP-500), and its leader is the
 //! controller. Every broker replicates that log and applies it to a [`Machine`]. Each applied
@@ -64,6 +65,7 @@ mod outcome;
 mod placement;
 mod plan;
 mod registry;
+mod security;
 mod snapshot;
 mod software;
 mod topic;
@@ -89,6 +91,10 @@ pub use placement::place;
 pub use plan::{
     Load, Plan, PlanInputs, RebuildForecast, change_replication_factor, evacuate, forecast_rebuild,
     rebalance, widen,
+};
+pub use security::{
+    ACLS_MAX, AclTable, QUOTAS_MAX, Requester, SCRAM_ITERATIONS, SecurityChange, SecurityTables,
+    TOKENS_MAX, Token, USERS_MAX, User,
 };
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use software::Software;

@@ -58,7 +58,7 @@ pub enum Outcome {
     },
     /// The topic is deleted, and its name can be reused.
     TopicDeleted,
-    /// The configs are set.
+    /// The configs or the security tables are changed.
     ConfigsSet,
     /// The reports were processed. Stale reports, and those about unknown or deleted partitions,
     /// were ignored.

@@ -1,7 +1,7 @@
 //! The snapshot format of the metadata.
 //!
 //! ```text
-//! version u8 = 3 to 6
+//! version u8 = 3 to 7
 //! applied      option (term u64, index u64)
 //! cluster      option u128
 //! feature_level u32, from version 4 on
@@ -17,19 +17,22 @@
 //!   partitions list of (state u8, replicas list of u32, voters list of u64, initializer u64,
 //!              leader option (term u64, node u64), voters_at option (term u64, index u64),
 //!              revision u32, leaving list of (node u64, released u8))
+//! security     list of changes (see `security/encoding.rs`), from version 7 on
 //! ```
 //!
 //! Version 2 added `voters_at`, `revision` and `leaving`. Version 3 added `draining` and `removed`.
 //! Version 4 added `feature_level`. A cluster at the first feature level still writes version 3, so
 //! that its brokers can be downgraded. Version 5 has the layout of version 4, and allows the config
 //! keys and values of the feature level `kafka`. It is written only while one of those is set.
-//! Version 6 added `removal_times`, and is written only if that list has entries.
+//! Version 6 added `removal_times`, and is written only if that list has entries. Version 7 added
+//! `security`, and is written only if there is a user, an ACL or a quota.
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
 //! Configs are stored as text, so that a later version can accept more values without a new format.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use tidelog_types::{
     BrokerId, FeatureLevel, Incarnation, NodeId, Term, Timestamp, TopicId, TopicName,
@@ -37,6 +40,7 @@ use tidelog_types::{
 
 use super::command_encoding::{read_raised_level, read_registration, write_registration};
 use super::config_overrides::Catalog;
+use super::security::{read_tables, write_tables};
 use super::{
     Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState, Topic,
     TopicState,
@@ -45,7 +49,11 @@ use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 6;
+pub const VERSION: u8 = 7;
+
+/// The snapshot version written once the time of a broker's removal has been recorded, while the
+/// security tables are empty.
+const VERSION_OF_REMOVAL_TIMES: u8 = 6;
 
 /// The snapshot version written while a config that needs the feature level `kafka` is set, unless
 /// the time of a broker's removal has been recorded.
@@ -61,7 +69,8 @@ const VERSION_OF_FIRST_LEVEL: u8 = 3;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     let is_first = machine.feature_level == FeatureLevel::FIRST;
-    let mut writer = Writer::new(version(machine));
+    let version = version(machine);
+    let mut writer = Writer::new(version);
     writer.option(machine.applied, Writer::position);
     writer.option(machine.cluster, |writer, cluster| writer.u128(cluster.0));
     if !is_first {
@@ -74,13 +83,16 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
         writer.u32(id.0);
         writer.u32(incarnation.0);
     });
-    if !machine.removal_times.is_empty() {
+    if version >= VERSION_OF_REMOVAL_TIMES {
         writer.list(machine.removal_times.iter(), |writer, (id, time)| {
             writer.u32(id.0);
             writer.i64(time.0);
         });
     }
     writer.list(machine.topics.values(), write_topic);
+    if version >= VERSION {
+        write_tables(&mut writer, &machine.security);
+    }
     writer.finish()
 }
 
@@ -89,8 +101,10 @@ fn version(machine: &Machine) -> u8 {
     let mut scopes = machine.topics().map(|topic| &topic.configs).chain([&machine.configs]);
     if machine.feature_level == FeatureLevel::FIRST {
         VERSION_OF_FIRST_LEVEL
-    } else if !machine.removal_times.is_empty() {
+    } else if !machine.security.is_empty() {
         VERSION
+    } else if !machine.removal_times.is_empty() {
+        VERSION_OF_REMOVAL_TIMES
     } else if scopes.any(ConfigOverrides::needs_kafka_catalog) {
         VERSION_OF_KAFKA_CONFIGS
     } else {
@@ -120,6 +134,10 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
             .ascending_by_key(|reader| Ok((BrokerId(reader.u32()?), Timestamp(reader.i64()?))))?;
     }
     let topics = reader.ascending_by_key(|reader| read_topic(reader).map(|it| (it.id, it)))?;
+    let mut security = Arc::default();
+    if reader.version() >= 7 {
+        security = Arc::new(read_tables(&mut reader)?);
+    }
     let malformed = reader.malformed();
     reader.finish()?;
 
@@ -139,6 +157,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         names,
         configs,
         producer_id_next,
+        security,
     })
 }
 

@@ -17,3 +17,4 @@ mod model;
 mod partition_scripts;
 mod plan;
 mod removal_times;
+mod security;
