@@ -32,6 +32,7 @@
 mod error;
 pub mod framing;
 mod position;
+mod security;
 mod status;
 
 /// The generated code for the package `tidelog.v1`.

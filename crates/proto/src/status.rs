@@ -77,6 +77,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         ErrorCode::OffsetOutOfRange => Code::OutOfRange,
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::UnknownTopicId
+        | ErrorCode::ResourceNotFound
         | ErrorCode::GroupIdNotFound => Code::NotFound,
         ErrorCode::LeaderNotAvailable
         | ErrorCode::NotLeader
@@ -96,7 +97,8 @@ fn grpc_code(code: ErrorCode) -> Code {
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed => Code::PermissionDenied,
-        ErrorCode::TopicAlreadyExists => Code::AlreadyExists,
+        ErrorCode::Unauthenticated | ErrorCode::ReauthenticationRequired => Code::Unauthenticated,
+        ErrorCode::TopicAlreadyExists | ErrorCode::DuplicateResource => Code::AlreadyExists,
         ErrorCode::InvalidTopic
         | ErrorCode::InvalidTimestamp
         | ErrorCode::InvalidPartitions
@@ -110,6 +112,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::UnsupportedAssignor
         | ErrorCode::InvalidRequest
         | ErrorCode::InvalidRecord
+        | ErrorCode::UnacceptableCredential
         | ErrorCode::CorruptMessage
         | ErrorCode::MessageTooLarge => Code::InvalidArgument,
         ErrorCode::OutOfOrderSequence
@@ -127,11 +130,13 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::StaleMemberEpoch
         | ErrorCode::GroupSubscribedToTopic
         | ErrorCode::FeatureUpdateFailed
+        | ErrorCode::SecurityDisabled
         | ErrorCode::InconsistentClusterId => Code::FailedPrecondition,
         ErrorCode::UnsupportedCompression | ErrorCode::Unsupported => Code::Unimplemented,
-        ErrorCode::ResourceExhausted | ErrorCode::StorageFull | ErrorCode::GroupMaxSizeReached => {
-            Code::ResourceExhausted
-        }
+        ErrorCode::ResourceExhausted
+        | ErrorCode::StorageFull
+        | ErrorCode::QuotaExceeded
+        | ErrorCode::GroupMaxSizeReached => Code::ResourceExhausted,
         _ => Code::Unknown,
     }
 }

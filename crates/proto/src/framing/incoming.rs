@@ -8,6 +8,8 @@ use bytes::Buf;
 use http_body::Body as _;
 use prost::Message;
 use tonic::body::Body;
+use tonic::codegen::http::Extensions;
+use tonic::codegen::http::request::Parts;
 use tonic::codegen::tokio_stream::Stream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
@@ -25,6 +27,7 @@ pub struct Incoming<M> {
     /// `None` once the stream has ended.
     body: Option<Body>,
     metadata: MetadataMap,
+    extensions: Extensions,
     frames: Frames,
     /// The length of the current message, once its prefix has been read.
     expected: Option<usize>,
@@ -37,12 +40,27 @@ impl<M: Message + Default> Incoming<M> {
     #[must_use]
     pub fn new(body: Body, caller: Caller, bytes_max: usize) -> Self {
         let (body, frames) = (Some(body), Frames::of(caller));
-        let metadata = MetadataMap::new();
-        Self { body, metadata, frames, expected: None, bytes_max, messages: PhantomData }
+        let (metadata, extensions) = Default::default();
+        Self {
+            body,
+            metadata,
+            extensions,
+            frames,
+            expected: None,
+            bytes_max,
+            messages: PhantomData,
+        }
     }
 
-    pub(super) fn with_metadata(self, metadata: MetadataMap) -> Self {
-        Self { metadata, ..self }
+    pub(super) fn with_head(self, head: Parts) -> Self {
+        let (metadata, extensions) = (MetadataMap::from_headers(head.headers), head.extensions);
+        Self { metadata, extensions, ..self }
+    }
+
+    /// The values that the server's middleware attached to the call.
+    #[must_use]
+    pub const fn extensions(&self) -> &Extensions {
+        &self.extensions
     }
 
     /// The request headers of the call.

@@ -28,7 +28,7 @@ use tonic::codegen::http::header::{CONTENT_TYPE, TE};
 use tonic::codegen::http::{self, HeaderValue, Request, Response, Uri, Version};
 use tonic::codegen::tokio_stream::{Stream, StreamExt};
 use tonic::codegen::{BoxFuture, Service, StdError};
-use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
+use tonic::metadata::GRPC_CONTENT_TYPE;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstDecoder;
 
@@ -164,8 +164,7 @@ where
         }
         let ((head, body), bytes_max) = (request.into_parts(), self.bytes_max);
         let requests = Incoming::new(Body::new(body), self.caller, bytes_max);
-        let responses =
-            (self.handler)(requests.with_metadata(MetadataMap::from_headers(head.headers)));
+        let responses = (self.handler)(requests.with_head(head));
         Box::pin(async move {
             Ok(responses.await.map_or_else(Status::into_http, |responses| {
                 let responses = Outgoing::new(responses, Side::Server, bytes_max);

@@ -46,12 +46,14 @@
 ///   74 FENCED_LEADER_EPOCH          UNAVAILABLE         only for Kafka clients
 ///   75 UNKNOWN_LEADER_EPOCH         UNAVAILABLE         only for Kafka clients
 ///   78 OFFSET_NOT_AVAILABLE         UNAVAILABLE         the leader's disk is behind its quorum
+///   89 THROTTLING_QUOTA_EXCEEDED    RESOURCE_EXHAUSTED  the caller has used up a quota
 /// 100 UNKNOWN_TOPIC_ID             NOT_FOUND           the topic was deleted or re-created; refresh metadata
 /// 113 STALE_MEMBER_EPOCH           FAILED_PRECONDITION send a heartbeat, then commit again
 /// 1000 RESOURCE_EXHAUSTED           RESOURCE_EXHAUSTED  a broker or cluster limit was reached
 /// 1001 STORAGE_FULL                 RESOURCE_EXHAUSTED  too few replicas have free disk space
 /// 1002 CLUSTER_NOT_FORMED           UNAVAILABLE         the cluster is still bootstrapping
 /// 1003 REPLICA_QUARANTINED          UNAVAILABLE         the replica is corrupt and out of service
+/// 1006 REAUTHENTICATION_REQUIRED    UNAUTHENTICATED     the credential expired or was revoked during the call
 /// ```
 ///
 /// Codes that are not retriable:
@@ -83,6 +85,7 @@
 ///   45 OUT_OF_ORDER_SEQUENCE_NUMBER FAILED_PRECONDITION gap in the producer's sequence
 ///   46 DUPLICATE_SEQUENCE_NUMBER    FAILED_PRECONDITION already written; the offset is no longer known
 ///   47 INVALID_PRODUCER_EPOCH       FAILED_PRECONDITION a newer epoch fenced the producer
+///   54 SECURITY_DISABLED            FAILED_PRECONDITION the broker's security.authorization is off
 ///   59 UNKNOWN_PRODUCER_ID          FAILED_PRECONDITION the producer expired; get a new epoch
 ///   68 NON_EMPTY_GROUP              FAILED_PRECONDITION the group has members
 ///   69 GROUP_ID_NOT_FOUND           NOT_FOUND           no such group
@@ -91,6 +94,9 @@
 ///   82 FENCED_INSTANCE_ID           FAILED_PRECONDITION another member took over the instance id
 ///   86 GROUP_SUBSCRIBED_TO_TOPIC    FAILED_PRECONDITION a member subscribes to the topic
 ///   87 INVALID_RECORD               INVALID_ARGUMENT    a record breaks the topic's rules
+///   91 RESOURCE_NOT_FOUND           NOT_FOUND           no such user or token
+///   92 DUPLICATE_RESOURCE           ALREADY_EXISTS      the user exists
+///   93 UNACCEPTABLE_CREDENTIAL      INVALID_ARGUMENT    illegal user name or password
 ///   96 FEATURE_UPDATE_FAILED        FAILED_PRECONDITION the feature level cannot be set
 /// 104 INCONSISTENT_CLUSTER_ID      FAILED_PRECONDITION the request is for another cluster
 /// 110 FENCED_MEMBER_EPOCH          FAILED_PRECONDITION the member does not own the partition
@@ -98,6 +104,7 @@
 /// 112 UNSUPPORTED_ASSIGNOR         INVALID_ARGUMENT    only for Kafka clients
 /// 128 INVALID_REGULAR_EXPRESSION   INVALID_ARGUMENT    illegal topic pattern
 /// 1004 UNSUPPORTED                  UNIMPLEMENTED       needs a higher feature level or another build
+/// 1005 UNAUTHENTICATED              UNAUTHENTICATED     missing or wrong credentials; see security.proto
 /// ```
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Error {
@@ -571,6 +578,10 @@ pub struct ClusterHealthResponse {
     /// are any.
     #[prost(message, repeated, tag = "15")]
     pub one_way_links: ::prost::alloc::vec::Vec<OneWayLink>,
+    /// Security problems of the responding broker, such as a listener that is open to the network. They
+    /// don't affect `status`.
+    #[prost(string, repeated, tag = "16")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// OneWayLink is a broken direction between two brokers. The opposite direction works.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7227,6 +7238,1941 @@ pub mod metadata_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.MetadataService";
     impl<T> tonic::server::NamedService for MetadataServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// WhoAmIRequest asks for the caller's identity.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WhoAmIRequest {}
+/// WhoAmIResponse is the caller's identity.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WhoAmIResponse {
+    /// The principal, such as "User:alice".
+    #[prost(string, tag = "1")]
+    pub principal: ::prost::alloc::string::String,
+    /// The principals of the caller's OIDC groups, such as "Group:oidc:ops".
+    #[prost(string, repeated, tag = "2")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How the caller authenticated: none, password, token, certificate or oidc.
+    #[prost(string, tag = "3")]
+    pub method: ::prost::alloc::string::String,
+    /// Whether the caller is an administrator, to whom ACLs don't apply.
+    #[prost(bool, tag = "4")]
+    pub is_admin: bool,
+    /// When the credential expires. Absent if it never does.
+    #[prost(int64, optional, tag = "5")]
+    pub expires_time_ms: ::core::option::Option<i64>,
+    /// The responding broker's security.authorization: off, warn or enforce.
+    #[prost(string, tag = "6")]
+    pub authorization: ::prost::alloc::string::String,
+}
+/// DescribeSecurityRequest asks for the responding broker's security state.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeSecurityRequest {}
+/// DescribeSecurityResponse is one broker's security state.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeSecurityResponse {
+    /// Id of the responding broker.
+    #[prost(uint32, tag = "1")]
+    pub broker_id: u32,
+    /// Its security.authorization: off, warn or enforce.
+    #[prost(string, tag = "2")]
+    pub authorization: ::prost::alloc::string::String,
+    /// In mode warn, the requests since the broker started that mode enforce would have denied, most
+    /// recent first. A denial is left out once an ACL allows its request. At most 100 are kept.
+    #[prost(message, repeated, tag = "3")]
+    pub denials: ::prost::alloc::vec::Vec<Denial>,
+    /// Problems that an operator should fix, one line each.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Denial is a kind of request that mode enforce would deny.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Denial {
+    /// The caller's principal.
+    #[prost(string, tag = "1")]
+    pub principal: ::prost::alloc::string::String,
+    /// The caller's IP address. Empty if it is unknown.
+    #[prost(string, tag = "2")]
+    pub host: ::prost::alloc::string::String,
+    /// The missing permission, such as `Write on Topic "orders"`, or "credentials".
+    #[prost(string, tag = "3")]
+    pub missing: ::prost::alloc::string::String,
+    /// How often it was missing.
+    #[prost(uint64, tag = "4")]
+    pub count: u64,
+    /// How long ago it was last missing.
+    #[prost(uint64, tag = "5")]
+    pub age_ms: u64,
+}
+/// CreateUserRequest creates a user.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct CreateUserRequest {
+    /// The name: 1 to 255 bytes, without ":", "=" or "\*". The names admin and ANONYMOUS are reserved.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The password, 8 to 1,024 bytes. Without one, the user authenticates only with tokens.
+    #[prost(string, optional, tag = "2")]
+    pub password: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// CreateUserResponse confirms a new user.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateUserResponse {
+    /// Brokers that did not confirm the change.
+    #[prost(uint32, repeated, tag = "1")]
+    pub unconfirmed_broker_ids: ::prost::alloc::vec::Vec<u32>,
+}
+/// SetPasswordRequest replaces a user's password.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct SetPasswordRequest {
+    /// The user.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The new password, 8 to 1,024 bytes. Absent to remove the password.
+    #[prost(string, optional, tag = "2")]
+    pub password: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// SetPasswordResponse confirms a new password.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetPasswordResponse {
+    /// Brokers that did not confirm the change.
+    #[prost(uint32, repeated, tag = "1")]
+    pub unconfirmed_broker_ids: ::prost::alloc::vec::Vec<u32>,
+}
+/// DeleteUserRequest deletes a user.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteUserRequest {
+    /// The user.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+/// DeleteUserResponse confirms a deletion.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteUserResponse {
+    /// Brokers that did not confirm the change.
+    #[prost(uint32, repeated, tag = "1")]
+    pub unconfirmed_broker_ids: ::prost::alloc::vec::Vec<u32>,
+}
+/// ListUsersRequest asks for all users.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListUsersRequest {}
+/// ListUsersResponse lists users.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListUsersResponse {
+    /// The users.
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<User>,
+}
+/// User is a user that has a password or tokens.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct User {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The mechanisms for which the user has a password.
+    #[prost(message, repeated, tag = "2")]
+    pub credentials: ::prost::alloc::vec::Vec<ScramCredential>,
+    /// The number of the user's API tokens.
+    #[prost(uint32, tag = "3")]
+    pub tokens: u32,
+}
+/// ScramCredential describes a stored password.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScramCredential {
+    /// SCRAM-SHA-256 or SCRAM-SHA-512.
+    #[prost(string, tag = "1")]
+    pub mechanism: ::prost::alloc::string::String,
+    /// The number of PBKDF2 iterations.
+    #[prost(uint32, tag = "2")]
+    pub iterations: u32,
+}
+/// CreateTokenRequest creates an API token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateTokenRequest {
+    /// The user that the token authenticates as.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// How long the token is valid. 0 means forever.
+    #[prost(uint64, tag = "2")]
+    pub lifetime_ms: u64,
+    /// A note for operators, up to 100 bytes.
+    #[prost(string, tag = "3")]
+    pub description: ::prost::alloc::string::String,
+}
+/// CreateTokenResponse holds a new API token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct CreateTokenResponse {
+    /// The text that clients send, `tl_ID_SECRET`. Brokers store only its hash, so it is shown only here.
+    #[prost(string, tag = "1")]
+    pub secret: ::prost::alloc::string::String,
+    /// The token.
+    #[prost(message, optional, tag = "2")]
+    pub token: ::core::option::Option<Token>,
+    /// Brokers that did not confirm the change.
+    #[prost(uint32, repeated, tag = "3")]
+    pub unconfirmed_broker_ids: ::prost::alloc::vec::Vec<u32>,
+}
+/// Token describes an API token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Token {
+    /// The id, 16 hexadecimal digits. It is not secret.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The user that the token authenticates as.
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    /// The note that it was created with.
+    #[prost(string, tag = "3")]
+    pub description: ::prost::alloc::string::String,
+    /// When it was created.
+    #[prost(int64, tag = "4")]
+    pub created_time_ms: i64,
+    /// When it expires. Absent if it never does.
+    #[prost(int64, optional, tag = "5")]
+    pub expires_time_ms: ::core::option::Option<i64>,
+}
+/// DeleteTokenRequest revokes an API token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteTokenRequest {
+    /// The token's id.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+}
+/// DeleteTokenResponse confirms a revocation.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteTokenResponse {
+    /// Brokers that did not confirm the change.
+    #[prost(uint32, repeated, tag = "1")]
+    pub unconfirmed_broker_ids: ::prost::alloc::vec::Vec<u32>,
+}
+/// ListTokensRequest asks for API tokens.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTokensRequest {
+    /// The user whose tokens to list. Empty for all users.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+}
+/// ListTokensResponse lists API tokens.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTokensResponse {
+    /// The tokens.
+    #[prost(message, repeated, tag = "1")]
+    pub tokens: ::prost::alloc::vec::Vec<Token>,
+}
+/// Acl is one rule, or a filter that selects rules. In a filter, an empty field matches all.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Acl {
+    /// "User:NAME", "Group:NAME", or "User:\*" for everyone.
+    #[prost(string, tag = "1")]
+    pub principal: ::prost::alloc::string::String,
+    /// The type of the resources.
+    #[prost(enumeration = "AclResourceType", tag = "2")]
+    pub resource_type: i32,
+    /// The resource name.
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// How the name is compared.
+    #[prost(enumeration = "AclPatternType", tag = "4")]
+    pub pattern_type: i32,
+    /// The client's IP address, or "*". In an ACL, empty means "*".
+    #[prost(string, tag = "5")]
+    pub host: ::prost::alloc::string::String,
+    /// The operation.
+    #[prost(enumeration = "AclOperation", tag = "6")]
+    pub operation: i32,
+    /// Whether the rule allows or denies.
+    #[prost(enumeration = "AclPermission", tag = "7")]
+    pub permission: i32,
+}
+/// CreateAclsRequest adds ACLs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CreateAclsRequest {
+    /// The ACLs, at most 10,000.
+    #[prost(message, repeated, tag = "1")]
+    pub acls: ::prost::alloc::vec::Vec<Acl>,
+}
+/// CreateAclsResponse confirms new ACLs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateAclsResponse {
+    /// Brokers that did not confirm the change.
+    #[prost(uint32, repeated, tag = "1")]
+    pub unconfirmed_broker_ids: ::prost::alloc::vec::Vec<u32>,
+}
+/// DeleteAclsRequest deletes ACLs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeleteAclsRequest {
+    /// The filters, at most 1,000. Together they may select at most 10,000 ACLs.
+    #[prost(message, repeated, tag = "1")]
+    pub filters: ::prost::alloc::vec::Vec<Acl>,
+    /// Only list the ACLs that would be deleted.
+    #[prost(bool, tag = "2")]
+    pub validate_only: bool,
+}
+/// DeleteAclsResponse lists the deleted ACLs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeleteAclsResponse {
+    /// The ACLs.
+    #[prost(message, repeated, tag = "1")]
+    pub acls: ::prost::alloc::vec::Vec<Acl>,
+    /// Brokers that did not confirm the change.
+    #[prost(uint32, repeated, tag = "2")]
+    pub unconfirmed_broker_ids: ::prost::alloc::vec::Vec<u32>,
+}
+/// ListAclsRequest asks for ACLs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListAclsRequest {
+    /// The ACLs to list. Absent for all.
+    #[prost(message, optional, tag = "1")]
+    pub filter: ::core::option::Option<Acl>,
+}
+/// ListAclsResponse lists ACLs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListAclsResponse {
+    /// The ACLs.
+    #[prost(message, repeated, tag = "1")]
+    pub acls: ::prost::alloc::vec::Vec<Acl>,
+}
+/// CheckAclRequest describes a request to decide on.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckAclRequest {
+    /// The caller's principal.
+    #[prost(string, tag = "1")]
+    pub principal: ::prost::alloc::string::String,
+    /// The principals of the caller's groups.
+    #[prost(string, repeated, tag = "2")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The caller's IP address. If empty, only the ACLs for all hosts apply.
+    #[prost(string, tag = "3")]
+    pub host: ::prost::alloc::string::String,
+    /// The operation.
+    #[prost(enumeration = "AclOperation", tag = "4")]
+    pub operation: i32,
+    /// The resource's type.
+    #[prost(enumeration = "AclResourceType", tag = "5")]
+    pub resource_type: i32,
+    /// The resource's name. Ignored for the cluster.
+    #[prost(string, tag = "6")]
+    pub name: ::prost::alloc::string::String,
+}
+/// CheckAclResponse is a decision.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckAclResponse {
+    /// Whether the request is allowed.
+    #[prost(bool, tag = "1")]
+    pub allowed: bool,
+    /// The deciding ACL, if an ACL decided.
+    #[prost(message, optional, tag = "2")]
+    pub acl: ::core::option::Option<Acl>,
+    /// One line that explains the decision.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// Quota is a limit on what one user may use on each broker.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Quota {
+    /// The user: a principal without its "User:". Empty for the default, which applies separately to each
+    /// user that has no quota with this key.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// producer_byte_rate, consumer_byte_rate, controller_mutation_rate (partitions created per second) or
+    /// max_connections.
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+    /// The limit, at least 1. In a request, absent to remove the quota.
+    #[prost(uint64, optional, tag = "3")]
+    pub value: ::core::option::Option<u64>,
+}
+/// SetQuotasRequest sets or removes quotas.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetQuotasRequest {
+    /// The quotas, at most 10,000.
+    #[prost(message, repeated, tag = "1")]
+    pub quotas: ::prost::alloc::vec::Vec<Quota>,
+    /// Only validate the request.
+    #[prost(bool, tag = "2")]
+    pub validate_only: bool,
+}
+/// SetQuotasResponse confirms new quotas.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetQuotasResponse {
+    /// Brokers that did not confirm the change.
+    #[prost(uint32, repeated, tag = "1")]
+    pub unconfirmed_broker_ids: ::prost::alloc::vec::Vec<u32>,
+}
+/// ListQuotasRequest asks for all quotas.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListQuotasRequest {}
+/// ListQuotasResponse lists quotas.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListQuotasResponse {
+    /// The quotas.
+    #[prost(message, repeated, tag = "1")]
+    pub quotas: ::prost::alloc::vec::Vec<Quota>,
+}
+/// AclResourceType is the type of the resources that an ACL applies to. The numbers in this file's enums
+/// are Kafka's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AclResourceType {
+    /// Invalid in an ACL. In a filter, any type.
+    Unspecified = 0,
+    /// Topics.
+    Topic = 2,
+    /// Consumer groups.
+    Group = 3,
+    /// The cluster, whose name is kafka-cluster.
+    Cluster = 4,
+    /// Transactional ids.
+    TransactionalId = 5,
+}
+impl AclResourceType {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ACL_RESOURCE_TYPE_UNSPECIFIED",
+            Self::Topic => "ACL_RESOURCE_TYPE_TOPIC",
+            Self::Group => "ACL_RESOURCE_TYPE_GROUP",
+            Self::Cluster => "ACL_RESOURCE_TYPE_CLUSTER",
+            Self::TransactionalId => "ACL_RESOURCE_TYPE_TRANSACTIONAL_ID",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ACL_RESOURCE_TYPE_UNSPECIFIED" => Some(Self::Unspecified),
+            "ACL_RESOURCE_TYPE_TOPIC" => Some(Self::Topic),
+            "ACL_RESOURCE_TYPE_GROUP" => Some(Self::Group),
+            "ACL_RESOURCE_TYPE_CLUSTER" => Some(Self::Cluster),
+            "ACL_RESOURCE_TYPE_TRANSACTIONAL_ID" => Some(Self::TransactionalId),
+            _ => None,
+        }
+    }
+}
+/// AclPatternType is how a resource name is compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AclPatternType {
+    /// In an ACL, literal. In a filter, any pattern type.
+    Unspecified = 0,
+    /// Only in a filter: the ACLs that apply to the named resource, including wildcards and prefixes.
+    Match = 2,
+    /// The whole name, or "\*" for all resources.
+    Literal = 3,
+    /// The start of the names.
+    Prefixed = 4,
+}
+impl AclPatternType {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ACL_PATTERN_TYPE_UNSPECIFIED",
+            Self::Match => "ACL_PATTERN_TYPE_MATCH",
+            Self::Literal => "ACL_PATTERN_TYPE_LITERAL",
+            Self::Prefixed => "ACL_PATTERN_TYPE_PREFIXED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ACL_PATTERN_TYPE_UNSPECIFIED" => Some(Self::Unspecified),
+            "ACL_PATTERN_TYPE_MATCH" => Some(Self::Match),
+            "ACL_PATTERN_TYPE_LITERAL" => Some(Self::Literal),
+            "ACL_PATTERN_TYPE_PREFIXED" => Some(Self::Prefixed),
+            _ => None,
+        }
+    }
+}
+/// AclOperation is the operation that an ACL allows or denies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AclOperation {
+    /// Invalid in an ACL. In a filter, any operation.
+    Unspecified = 0,
+    /// Every operation.
+    All = 2,
+    /// Read records, or take part in a consumer group.
+    Read = 3,
+    /// Append records.
+    Write = 4,
+    /// Create topics.
+    Create = 5,
+    /// Delete a resource, or records or offsets in it.
+    Delete = 6,
+    /// Change a resource.
+    Alter = 7,
+    /// List a resource or read its metadata. Allowing Read, Write, Delete or Alter also allows this.
+    Describe = 8,
+    /// Kafka's permission for its own brokers. It has no effect.
+    ClusterAction = 9,
+    /// Read configs. Allowing AlterConfigs also allows this.
+    DescribeConfigs = 10,
+    /// Change configs.
+    AlterConfigs = 11,
+    /// Get a producer id. Write on any topic also allows that.
+    IdempotentWrite = 12,
+}
+impl AclOperation {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ACL_OPERATION_UNSPECIFIED",
+            Self::All => "ACL_OPERATION_ALL",
+            Self::Read => "ACL_OPERATION_READ",
+            Self::Write => "ACL_OPERATION_WRITE",
+            Self::Create => "ACL_OPERATION_CREATE",
+            Self::Delete => "ACL_OPERATION_DELETE",
+            Self::Alter => "ACL_OPERATION_ALTER",
+            Self::Describe => "ACL_OPERATION_DESCRIBE",
+            Self::ClusterAction => "ACL_OPERATION_CLUSTER_ACTION",
+            Self::DescribeConfigs => "ACL_OPERATION_DESCRIBE_CONFIGS",
+            Self::AlterConfigs => "ACL_OPERATION_ALTER_CONFIGS",
+            Self::IdempotentWrite => "ACL_OPERATION_IDEMPOTENT_WRITE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ACL_OPERATION_UNSPECIFIED" => Some(Self::Unspecified),
+            "ACL_OPERATION_ALL" => Some(Self::All),
+            "ACL_OPERATION_READ" => Some(Self::Read),
+            "ACL_OPERATION_WRITE" => Some(Self::Write),
+            "ACL_OPERATION_CREATE" => Some(Self::Create),
+            "ACL_OPERATION_DELETE" => Some(Self::Delete),
+            "ACL_OPERATION_ALTER" => Some(Self::Alter),
+            "ACL_OPERATION_DESCRIBE" => Some(Self::Describe),
+            "ACL_OPERATION_CLUSTER_ACTION" => Some(Self::ClusterAction),
+            "ACL_OPERATION_DESCRIBE_CONFIGS" => Some(Self::DescribeConfigs),
+            "ACL_OPERATION_ALTER_CONFIGS" => Some(Self::AlterConfigs),
+            "ACL_OPERATION_IDEMPOTENT_WRITE" => Some(Self::IdempotentWrite),
+            _ => None,
+        }
+    }
+}
+/// AclPermission is whether an ACL allows or denies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AclPermission {
+    /// Invalid in an ACL. In a filter, both.
+    Unspecified = 0,
+    /// Denies the operation, whatever other ACLs allow.
+    Deny = 2,
+    /// Allows the operation, unless another ACL denies it.
+    Allow = 3,
+}
+impl AclPermission {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ACL_PERMISSION_UNSPECIFIED",
+            Self::Deny => "ACL_PERMISSION_DENY",
+            Self::Allow => "ACL_PERMISSION_ALLOW",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ACL_PERMISSION_UNSPECIFIED" => Some(Self::Unspecified),
+            "ACL_PERMISSION_DENY" => Some(Self::Deny),
+            "ACL_PERMISSION_ALLOW" => Some(Self::Allow),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod security_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// SecurityService manages who may do what.
+    #[derive(Debug, Clone)]
+    pub struct SecurityServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> SecurityServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SecurityServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SecurityServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// WhoAmI returns the caller's identity.
+        pub async fn who_am_i(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WhoAmIRequest>,
+        ) -> std::result::Result<tonic::Response<super::WhoAmIResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/WhoAmI",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "WhoAmI"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// DescribeSecurity returns the responding broker's mode, and what enforcing it would deny.
+        pub async fn describe_security(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeSecurityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeSecurityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/DescribeSecurity",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.SecurityService", "DescribeSecurity"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// CreateUser creates a user. It fails with DUPLICATE_RESOURCE if the user exists.
+        pub async fn create_user(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateUserRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateUserResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/CreateUser",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "CreateUser"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// SetPassword replaces a user's password. Clients that used the old one must authenticate again.
+        pub async fn set_password(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetPasswordRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetPasswordResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/SetPassword",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "SetPassword"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// DeleteUser deletes a user with its password, tokens, ACLs and quotas.
+        pub async fn delete_user(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteUserRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteUserResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/DeleteUser",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "DeleteUser"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ListUsers lists the users, sorted by name.
+        pub async fn list_users(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListUsersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListUsersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/ListUsers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "ListUsers"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// CreateToken creates an API token that authenticates as a user.
+        pub async fn create_token(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateTokenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateTokenResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/CreateToken",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "CreateToken"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// DeleteToken revokes an API token.
+        pub async fn delete_token(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteTokenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteTokenResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/DeleteToken",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "DeleteToken"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ListTokens lists API tokens without their secrets, sorted by id.
+        pub async fn list_tokens(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTokensRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTokensResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/ListTokens",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "ListTokens"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// CreateAcls adds ACLs. Adding one that exists has no effect.
+        pub async fn create_acls(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateAclsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateAclsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/CreateAcls",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "CreateAcls"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// DeleteAcls deletes the ACLs that match any of the filters.
+        pub async fn delete_acls(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteAclsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteAclsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/DeleteAcls",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "DeleteAcls"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ListAcls lists ACLs, sorted by principal and resource.
+        pub async fn list_acls(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListAclsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListAclsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/ListAcls",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "ListAcls"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// CheckAcl says whether a principal may do something when ACLs are enforced, and why.
+        pub async fn check_acl(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckAclRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckAclResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/CheckAcl",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "CheckAcl"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// SetQuotas sets or removes the quotas of a user.
+        pub async fn set_quotas(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetQuotasRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetQuotasResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/SetQuotas",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "SetQuotas"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ListQuotas lists all quotas, sorted by user.
+        pub async fn list_quotas(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListQuotasRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListQuotasResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SecurityService/ListQuotas",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SecurityService", "ListQuotas"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod security_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SecurityServiceServer.
+    #[async_trait]
+    pub trait SecurityService: std::marker::Send + std::marker::Sync + 'static {
+        /// WhoAmI returns the caller's identity.
+        async fn who_am_i(
+            &self,
+            request: tonic::Request<super::WhoAmIRequest>,
+        ) -> std::result::Result<tonic::Response<super::WhoAmIResponse>, tonic::Status>;
+        /// DescribeSecurity returns the responding broker's mode, and what enforcing it would deny.
+        async fn describe_security(
+            &self,
+            request: tonic::Request<super::DescribeSecurityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeSecurityResponse>,
+            tonic::Status,
+        >;
+        /// CreateUser creates a user. It fails with DUPLICATE_RESOURCE if the user exists.
+        async fn create_user(
+            &self,
+            request: tonic::Request<super::CreateUserRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateUserResponse>,
+            tonic::Status,
+        >;
+        /// SetPassword replaces a user's password. Clients that used the old one must authenticate again.
+        async fn set_password(
+            &self,
+            request: tonic::Request<super::SetPasswordRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetPasswordResponse>,
+            tonic::Status,
+        >;
+        /// DeleteUser deletes a user with its password, tokens, ACLs and quotas.
+        async fn delete_user(
+            &self,
+            request: tonic::Request<super::DeleteUserRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteUserResponse>,
+            tonic::Status,
+        >;
+        /// ListUsers lists the users, sorted by name.
+        async fn list_users(
+            &self,
+            request: tonic::Request<super::ListUsersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListUsersResponse>,
+            tonic::Status,
+        >;
+        /// CreateToken creates an API token that authenticates as a user.
+        async fn create_token(
+            &self,
+            request: tonic::Request<super::CreateTokenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateTokenResponse>,
+            tonic::Status,
+        >;
+        /// DeleteToken revokes an API token.
+        async fn delete_token(
+            &self,
+            request: tonic::Request<super::DeleteTokenRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteTokenResponse>,
+            tonic::Status,
+        >;
+        /// ListTokens lists API tokens without their secrets, sorted by id.
+        async fn list_tokens(
+            &self,
+            request: tonic::Request<super::ListTokensRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTokensResponse>,
+            tonic::Status,
+        >;
+        /// CreateAcls adds ACLs. Adding one that exists has no effect.
+        async fn create_acls(
+            &self,
+            request: tonic::Request<super::CreateAclsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateAclsResponse>,
+            tonic::Status,
+        >;
+        /// DeleteAcls deletes the ACLs that match any of the filters.
+        async fn delete_acls(
+            &self,
+            request: tonic::Request<super::DeleteAclsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteAclsResponse>,
+            tonic::Status,
+        >;
+        /// ListAcls lists ACLs, sorted by principal and resource.
+        async fn list_acls(
+            &self,
+            request: tonic::Request<super::ListAclsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListAclsResponse>,
+            tonic::Status,
+        >;
+        /// CheckAcl says whether a principal may do something when ACLs are enforced, and why.
+        async fn check_acl(
+            &self,
+            request: tonic::Request<super::CheckAclRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckAclResponse>,
+            tonic::Status,
+        >;
+        /// SetQuotas sets or removes the quotas of a user.
+        async fn set_quotas(
+            &self,
+            request: tonic::Request<super::SetQuotasRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetQuotasResponse>,
+            tonic::Status,
+        >;
+        /// ListQuotas lists all quotas, sorted by user.
+        async fn list_quotas(
+            &self,
+            request: tonic::Request<super::ListQuotasRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListQuotasResponse>,
+            tonic::Status,
+        >;
+    }
+    /// SecurityService manages who may do what.
+    #[derive(Debug)]
+    pub struct SecurityServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SecurityServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SecurityServiceServer<T>
+    where
+        T: SecurityService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.SecurityService/WhoAmI" => {
+                    #[allow(non_camel_case_types)]
+                    struct WhoAmISvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::WhoAmIRequest>
+                    for WhoAmISvc<T> {
+                        type Response = super::WhoAmIResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WhoAmIRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::who_am_i(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WhoAmISvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/DescribeSecurity" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeSecuritySvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::DescribeSecurityRequest>
+                    for DescribeSecuritySvc<T> {
+                        type Response = super::DescribeSecurityResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeSecurityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::describe_security(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeSecuritySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/CreateUser" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateUserSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::CreateUserRequest>
+                    for CreateUserSvc<T> {
+                        type Response = super::CreateUserResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateUserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::create_user(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateUserSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/SetPassword" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetPasswordSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::SetPasswordRequest>
+                    for SetPasswordSvc<T> {
+                        type Response = super::SetPasswordResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetPasswordRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::set_password(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetPasswordSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/DeleteUser" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteUserSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::DeleteUserRequest>
+                    for DeleteUserSvc<T> {
+                        type Response = super::DeleteUserResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteUserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::delete_user(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteUserSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/ListUsers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListUsersSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::ListUsersRequest>
+                    for ListUsersSvc<T> {
+                        type Response = super::ListUsersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListUsersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::list_users(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListUsersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/CreateToken" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateTokenSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::CreateTokenRequest>
+                    for CreateTokenSvc<T> {
+                        type Response = super::CreateTokenResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateTokenRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::create_token(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateTokenSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/DeleteToken" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteTokenSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::DeleteTokenRequest>
+                    for DeleteTokenSvc<T> {
+                        type Response = super::DeleteTokenResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteTokenRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::delete_token(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteTokenSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/ListTokens" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTokensSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::ListTokensRequest>
+                    for ListTokensSvc<T> {
+                        type Response = super::ListTokensResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTokensRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::list_tokens(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTokensSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/CreateAcls" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateAclsSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::CreateAclsRequest>
+                    for CreateAclsSvc<T> {
+                        type Response = super::CreateAclsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateAclsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::create_acls(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateAclsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/DeleteAcls" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteAclsSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::DeleteAclsRequest>
+                    for DeleteAclsSvc<T> {
+                        type Response = super::DeleteAclsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteAclsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::delete_acls(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteAclsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/ListAcls" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListAclsSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::ListAclsRequest>
+                    for ListAclsSvc<T> {
+                        type Response = super::ListAclsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListAclsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::list_acls(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListAclsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/CheckAcl" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckAclSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::CheckAclRequest>
+                    for CheckAclSvc<T> {
+                        type Response = super::CheckAclResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckAclRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::check_acl(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckAclSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/SetQuotas" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetQuotasSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::SetQuotasRequest>
+                    for SetQuotasSvc<T> {
+                        type Response = super::SetQuotasResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetQuotasRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::set_quotas(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetQuotasSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SecurityService/ListQuotas" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListQuotasSvc<T: SecurityService>(pub Arc<T>);
+                    impl<
+                        T: SecurityService,
+                    > tonic::server::UnaryService<super::ListQuotasRequest>
+                    for ListQuotasSvc<T> {
+                        type Response = super::ListQuotasResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListQuotasRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SecurityService>::list_quotas(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListQuotasSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SecurityServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.SecurityService";
+    impl<T> tonic::server::NamedService for SecurityServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

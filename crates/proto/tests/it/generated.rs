@@ -21,6 +21,12 @@ fn generated_code_is_committed() {
         // The released type has these traits, but prost omits them once a message has a list of
         // messages.
         .message_attribute(".tidelog.v1.DescribeConfigurationResponse", "#[derive(Eq, Hash)]")
+        // These carry secrets. `src/security.rs` implements `Debug` for them.
+        .skip_debug([
+            ".tidelog.v1.CreateUserRequest",
+            ".tidelog.v1.SetPasswordRequest",
+            ".tidelog.v1.CreateTokenResponse",
+        ])
         .client_mod_attribute(".", "#[cfg(feature = \"client\")]")
         .server_mod_attribute(".", "#[cfg(feature = \"server\")]");
     generate(&contract, &public, stubs, &fresh.path().join("tidelog.v1.rs"));
