@@ -71,7 +71,7 @@ pub(crate) enum Command {
     /// Inspect, move and repair partitions
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
-    /// Create and renew TLS certificates, and show the cluster's TLS state
+    /// Create certificates and admin tokens, and show the cluster's security state
     #[command(subcommand)]
     Security(security::SecurityCommand),
     /// Save cluster addresses as named contexts, and switch between them

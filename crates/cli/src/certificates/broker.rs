@@ -4,11 +4,12 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use tidelog_auth::token::TokenHash;
 use tidelog_broker::Endpoint;
 use tidelog_broker::config::HostPort;
 use toml::{Table, Value};
 
-use super::Directory;
+use super::{Directory, security_section};
 use crate::terminal::Failure;
 
 /// A broker as the user names it: `ID[@HOST[:INTERNAL_PORT]]`.
@@ -135,16 +136,17 @@ impl Directory {
             Endpoint::Internal => keys.push(("client_ca", file("brokers-ca.pem"))),
             // Health probes usually cannot send a certificate.
             Endpoint::Http => keys.push(("client_auth", "none".to_owned())),
+            // A client may authenticate with a password or a token instead.
             _ => keys.extend([
                 ("client_ca", file("clients-ca.pem")),
-                ("client_auth", "required".into()),
+                ("client_auth", "optional".into()),
             ]),
         }
         keys.into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect()
     }
 
     /// Returns the text of a broker's `tidelog.toml`.
-    pub(super) fn configuration(&self, broker: &Broker) -> String {
+    pub(super) fn configuration(&self, broker: &Broker, admin_token: Option<TokenHash>) -> String {
         let (id, all) = (broker.id, self.manifest.brokers.iter());
         let internal = |it: &Broker| it.address(it.ports.internal);
         let (key, peers): (_, Vec<String>) = if broker.initial {
@@ -160,6 +162,7 @@ impl Directory {
             self.name(),
             Value::from(peers),
         );
+        text += &format!("\n[security]\n{}", security_section(admin_token));
         for (name, port) in [
             (Endpoint::Client, broker.ports.client),
             (Endpoint::Internal, broker.ports.internal),

@@ -38,6 +38,11 @@ impl Files {
                 "choose another directory, or renew certificates with `tidelog security issue`",
             ));
         }
+        self.add_to_directories()
+    }
+
+    /// Writes the files to directories that may exist. Fails at the first file that exists.
+    pub(super) fn add_to_directories(self) -> Result<(), Failure> {
         self.write(|staged, path| staged.persist_noclobber(path))
     }
 

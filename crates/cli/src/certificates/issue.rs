@@ -64,7 +64,11 @@ impl Directory {
         files.public(dir.join("broker.pem"), internal.cert);
         add_if_missing(files, dir.join("clients-ca.pem"), &signer.clients_bundle);
         add_if_missing(files, dir.join("brokers-ca.pem"), &signer.brokers_bundle);
-        add_if_missing(files, dir.join("tidelog.toml"), &self.configuration(broker));
+        let configuration = self.configuration(broker, signer.admin_token);
+        add_if_missing(files, dir.join("tidelog.toml"), &configuration);
+        if let Some(hash) = signer.admin_token {
+            add_if_missing(files, dir.join("admin-token.sha256"), &hash.to_string());
+        }
         Ok(server.not_after.min(internal.not_after))
     }
 
@@ -91,6 +95,11 @@ fn add_if_missing(files: &mut Files, path: PathBuf, text: &str) {
     if !path.exists() {
         files.public(path, text.to_owned());
     }
+}
+
+/// Returns the principal of a client's certificate, with the brokers' default mapping.
+pub(crate) fn principal(client: &str) -> String {
+    format!("User:CN={client}")
 }
 
 /// Checks a client's name, which is also the name of its directory.

@@ -4,8 +4,10 @@
 //! ca/cluster.toml            the manifest: the cluster's name, brokers and rotation step
 //! ca/clients-ca-N.{pem,key}  signs the listeners and the clients; each rotation raises N
 //! ca/brokers-ca-N.{pem,key}  signs only the certificates that brokers show to each other
-//! broker-ID/                 server.{pem,key}, broker.{pem,key}, {clients,brokers}-ca.pem, tidelog.toml
+//! broker-ID/                 server.{pem,key}, broker.{pem,key}, {clients,brokers}-ca.pem, tidelog.toml,
+//!                            admin-token.sha256
 //! clients/NAME/              client.{pem,key}, keystore.pem, ca.pem
+//! clients/admin/token        authenticates as `User:admin`; brokers get only its hash
 //! ```
 //!
 //! Invariants:
@@ -13,6 +15,7 @@
 //! - A command prepares all its files in memory, so invalid input changes nothing.
 //! - The manifest is written last, so an interrupted renewal or rotation step can be repeated.
 
+mod admin_token;
 mod broker;
 mod files;
 mod issue;
@@ -27,11 +30,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::{FlockOperation, flock};
+use tidelog_auth::token::TokenHash;
 use tidelog_tls::{Authority, IssueError, KeyFiles};
 
+pub(crate) use self::admin_token::{create_admin_token, security_section};
 pub(crate) use self::broker::BrokerSpec;
 use self::files::Files;
-pub(crate) use self::issue::client_name;
+pub(crate) use self::issue::{client_name, principal};
 use self::manifest::{Manifest, Rotation};
 pub(crate) use self::rotation::Step;
 use crate::terminal::{Failure, TlsOptions};
@@ -84,6 +89,8 @@ struct Signer {
     days: u32,
     /// How far to backdate the certificates that brokers show to each other.
     broker_backdate: Duration,
+    /// The hash of the administrator's token, which new brokers accept.
+    admin_token: Option<TokenHash>,
 }
 
 impl Directory {
@@ -99,9 +106,16 @@ impl Directory {
         let mut files = Files::default();
         let (clients, clients_bundle) = directory.create_ca(Ca::Clients, 1, &mut files)?;
         let (brokers, brokers_bundle) = directory.create_ca(Ca::Brokers, 1, &mut files)?;
-        let broker_backdate = BACKDATE;
-        let signer =
-            Signer { clients, brokers, clients_bundle, brokers_bundle, days, broker_backdate };
+        let admin_token = Some(admin_token::generate(directory.admin_token_file(), &mut files));
+        let signer = Signer {
+            clients,
+            brokers,
+            clients_bundle,
+            brokers_bundle,
+            days,
+            broker_backdate: BACKDATE,
+            admin_token,
+        };
         for broker in &directory.manifest.brokers {
             directory.sign_broker(broker, &signer, &mut files)?;
         }
@@ -202,6 +216,7 @@ impl Directory {
             // Removing a broker revokes the certificates that became valid before the removal. A
             // backdated certificate for a reused id would be revoked from the start.
             broker_backdate: Duration::ZERO,
+            admin_token: self.admin_token_hash()?,
         })
     }
 

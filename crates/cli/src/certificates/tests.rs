@@ -36,12 +36,36 @@ fn brokers_on_one_machine_get_distinct_ports() {
 fn keys_are_private_and_never_overwritten() {
     let dir = tempfile::tempdir().unwrap();
     init(dir.path(), "1@a").unwrap();
-    for key in ["ca/brokers-ca-1.key", "broker-1/server.key", "clients/admin/keystore.pem"] {
+    for key in [
+        "ca/brokers-ca-1.key",
+        "broker-1/server.key",
+        "clients/admin/keystore.pem",
+        "clients/admin/token",
+    ] {
         let mode = fs::metadata(dir.path().join(key)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{key}");
     }
     assert!(init(dir.path(), "2@b").unwrap_err().to_string().contains("already exists"));
     assert!(!dir.path().join("broker-2").exists());
+}
+
+#[test]
+fn brokers_get_the_hash_of_the_current_admin_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut directory = init(dir.path(), "1@a").unwrap();
+    let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
+    let first = TokenHash::of(&read("clients/admin/token")).to_string();
+    assert_eq!(read("broker-1/admin-token.sha256"), first);
+    assert!(read("broker-1/tidelog.toml").contains(&first));
+    assert_eq!(settings(&directory, 1).security_warnings(), Vec::<String>::new());
+
+    let file = directory.admin_token_file();
+    assert!(create_admin_token(&file).unwrap_err().to_string().contains("already exists"));
+    fs::remove_file(&file).unwrap();
+    let second = create_admin_token(&file).unwrap().to_string();
+    directory.issue_broker(&"2@b".parse().unwrap(), &[], None).unwrap();
+    let joining = read("broker-2/tidelog.toml");
+    assert!(joining.contains(&second) && !joining.contains(&first), "{joining}");
 }
 
 #[test]

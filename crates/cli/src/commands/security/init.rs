@@ -1,4 +1,4 @@
-//! `tidelog security init`: creates everything that a cluster needs to require TLS.
+//! `tidelog security init`: creates everything that a cluster needs to require TLS and enforce ACLs.
 
 use std::path::PathBuf;
 

@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args, value_parser};
 use tidelog_tls::{RELOAD_INTERVAL, format_time};
 
 use super::{DAYS_MAX, Written, quoted, start_command};
-use crate::certificates::{BrokerSpec, Directory, client_name};
+use crate::certificates::{ADMIN, BrokerSpec, Directory, client_name, principal};
 use crate::terminal::Failure;
 
 /// Arguments of `security issue`.
@@ -58,14 +58,26 @@ fn broker(
     } else {
         lines.push("copy its directory to the same path on its host, and start it:".to_owned());
         lines.push(start_command(&dir));
+        if directory.admin_token_hash()?.is_none() {
+            lines.push(format!(
+                "{} is missing: copy security.admin_token_sha256 from another broker",
+                quoted(&directory.admin_token_file())
+            ));
+        }
     }
     Ok(Written::new(&dir, lines))
 }
 
 fn client(directory: &Directory, name: &str, days: Option<u32>) -> Result<Written, Failure> {
     let expires = format_time(directory.issue_client(name, days)?);
+    let principal = principal(name);
+    let rights = match name {
+        ADMIN => "an administrator".to_owned(),
+        _ => format!("which needs ACLs: tidelog acl grant {principal} --produce TOPIC"),
+    };
     let lines = vec![
         format!("issued the certificate of client {name}, valid until {expires}"),
+        format!("it authenticates as {principal}, {rights}"),
         format!("connect with: {}", directory.client_options(name)),
         "Kafka's Java client takes keystore.pem as its PEM keystore, and ca.pem as its truststore"
             .to_owned(),

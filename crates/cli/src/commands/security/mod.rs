@@ -1,5 +1,6 @@
-//! `tidelog security`: creates and renews a cluster's certificates, and shows its TLS state.
+//! `tidelog security`: creates a cluster's certificates and admin token, and shows its state.
 
+mod admin_token;
 mod init;
 mod issue;
 mod rotate;
@@ -16,16 +17,19 @@ use crate::terminal::{Failure, Globals, Page, block_on, shell_word};
 /// The longest lifetime of a certificate.
 const DAYS_MAX: i64 = 36_500;
 
-/// Create and renew TLS certificates, and show the cluster's TLS state.
+/// Create certificates and admin tokens, and show the cluster's security state.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecurityCommand {
-    /// Create the CAs, certificates and broker configurations for a cluster that requires TLS
+    /// Create the certificates, admin token and broker configurations for a cluster that requires
+    /// TLS and enforces ACLs
     Init(init::InitArgs),
     /// Add a broker or client, or renew its certificates
     Issue(issue::IssueArgs),
     /// Replace the CAs without downtime, in three steps
     RotateCa(rotate::RotateArgs),
-    /// Show the TLS state of every listener, and whether it is safe to move to the next mode
+    /// Create an administrator's token, and print its hash for the brokers' configuration
+    AdminToken(admin_token::AdminTokenArgs),
+    /// Show each broker's TLS and authorization modes, and whether it is safe to move to the next mode
     Status,
 }
 
@@ -35,6 +39,7 @@ pub(crate) fn run(globals: &Globals, command: SecurityCommand) -> Result<ExitCod
         SecurityCommand::Init(args) => init::run(&args)?.print(globals, "security.init"),
         SecurityCommand::Issue(args) => issue::run(&args)?.print(globals, "security.issue"),
         SecurityCommand::RotateCa(args) => rotate::run(&args)?.print(globals, "security.rotate-ca"),
+        SecurityCommand::AdminToken(args) => admin_token::run(globals, &args),
         SecurityCommand::Status => block_on(status::run(globals)),
     }
 }

@@ -44,8 +44,8 @@ pub struct DevArgs {
 pub(crate) struct DevCommand {
     #[command(flatten)]
     args: DevArgs,
-    /// Require TLS and client certificates, which are created in the cluster's directory. The HTTP
-    /// listeners stay in plaintext
+    /// Require TLS and enforce ACLs. The certificates and the administrator's token are created in
+    /// the cluster's directory. The HTTP listeners stay in plaintext
     #[arg(long)]
     secure: bool,
 }

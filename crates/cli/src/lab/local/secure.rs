@@ -1,4 +1,4 @@
-//! Adds TLS to the cluster of `tidelog dev --secure`.
+//! Adds TLS and access control to the cluster of `tidelog dev --secure`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -7,7 +7,9 @@ use tidelog_broker::Endpoint;
 use tidelog_tls::Certificate;
 
 use super::{Broker, LocalCluster};
-use crate::certificates::{ADMIN, BrokerSpec, DEFAULT_DAYS, Directory};
+use crate::certificates::{
+    ADMIN, BrokerSpec, DEFAULT_DAYS, Directory, create_admin_token, security_section,
+};
 use crate::terminal::{Failure, TlsOptions};
 
 /// A restart renews the certificates that expire within this time.
@@ -21,14 +23,17 @@ pub(super) struct Access {
     pub(super) kafka: String,
 }
 
-/// Makes the brokers require TLS and client certificates, with the certificates in `root`. Creates
-/// those on the first run. The HTTP listeners stay in plaintext, on the loopback address.
+/// Makes the brokers require TLS and enforce ACLs, with the certificates and the token in `root`.
+/// Creates those on the first run. The HTTP listeners stay in plaintext, on the loopback address.
 pub(super) fn secure(cluster: &LocalCluster, root: &Path) -> Result<Access, Failure> {
     let specs: Vec<BrokerSpec> = cluster.brokers().iter().map(spec).collect();
     let mut directory = match Directory::exists(root) {
         true => Directory::open(root)?,
         false => Directory::init(root, "dev", &specs, DEFAULT_DAYS)?,
     };
+    if !directory.admin_token_file().exists() {
+        create_admin_token(&directory.admin_token_file())?;
+    }
     for (broker, spec) in cluster.brokers().iter().zip(&specs) {
         if needs_renewal(&directory.broker_dir(spec.id).join("broker.pem")) {
             directory.issue_broker(spec, &[], None)?;
@@ -51,11 +56,12 @@ fn needs_renewal(path: &Path) -> bool {
     !Certificate::read(path).is_ok_and(|it| it.not_after > SystemTime::now() + RENEWAL_MARGIN)
 }
 
-/// Appends the `tls` sections to the configuration file that the cluster has just written.
+/// Appends the `security` and `tls` sections to the configuration file that the cluster has just written.
 fn configure(broker: &Broker, directory: &Directory) -> Result<(), Failure> {
     let path = broker.config();
     let failed = |err| Failure::because(format!("cannot update {}", path.display()), &err);
     let mut text = std::fs::read_to_string(path).map_err(failed)?;
+    text += &format!("\n[security]\n{}", security_section(directory.admin_token_hash()?));
     for name in [Endpoint::Client, Endpoint::Internal, Endpoint::Kafka] {
         text += &format!("\n[listener.{name}.tls]\n{}", directory.tls_section(broker.id(), name));
     }
