@@ -8,8 +8,8 @@ use crate::settings::{FOREVER, invalid, millis};
 #[cfg(feature = "tls")]
 use crate::tls::{Tls, TlsSettings};
 use crate::{
-    Admin, BatchHandler, ConsumerBuilder, Environment, Error, Handler, IntoTopicName,
-    ProducerBuilder, ReaderBuilder, RunnerBuilder,
+    Admin, BatchHandler, ConsumerBuilder, Credentials, Environment, Error, Handler, IntoTopicName,
+    ProducerBuilder, ReaderBuilder, RunnerBuilder, Security,
 };
 
 /// The shortest interval between periodic metadata refreshes that a user can set. It keeps
@@ -31,6 +31,7 @@ impl Client {
             environment: Environment::default(),
             #[cfg(feature = "tls")]
             tls: TlsSettings::default(),
+            credentials: None,
             setting_error: None,
         }
     }
@@ -86,6 +87,12 @@ impl Client {
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(&self.cluster))
     }
+
+    /// Returns the client that manages users, API tokens, ACLs and quotas.
+    #[must_use]
+    pub fn security(&self) -> Security {
+        Security::new(Arc::clone(&self.cluster))
+    }
 }
 
 /// Configures and connects a [`Client`].
@@ -96,6 +103,7 @@ pub struct ClientBuilder {
     environment: Environment,
     #[cfg(feature = "tls")]
     tls: TlsSettings,
+    credentials: Option<Credentials>,
     setting_error: Option<Error>,
 }
 
@@ -139,6 +147,13 @@ impl ClientBuilder {
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = tls.into();
+        self
+    }
+
+    /// Authenticates with a token or password, which takes precedence over a client certificate.
+    /// Without TLS, the client then connects only to `localhost` and loopback IP addresses.
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = Some(credentials);
         self
     }
 
@@ -186,9 +201,13 @@ impl ClientBuilder {
     /// # Errors
     /// - [`Error::Unreachable`] if no broker responds. It lists the error for each address.
     /// - [`Error::Certificate`] if a TLS file cannot be used.
+    /// - [`Error::Credentials`] or [`Error::CredentialsNeedTls`] if the client cannot send its
+    ///   credentials, and [`Error::Refused`] with `UNAUTHENTICATED` if a broker rejects them.
     /// - [`Error::NotFormed`] if the cluster is still waiting for its initial brokers.
     /// - [`Error::Refused`] with `BROKER_NOT_AVAILABLE` if the brokers that responded were still
     ///   starting when the connect timeout expired.
+    ///
+    /// [`Error::connect_failure`] returns the cause of a failure of TLS or authentication.
     pub async fn connect(self) -> Result<Client, Error> {
         if let Some(error) = self.setting_error {
             return Err(error);
@@ -196,12 +215,17 @@ impl ClientBuilder {
         if self.config.bootstrap.is_empty() {
             return Err(invalid("bootstrap.servers", "", "must list at least one broker"));
         }
-        let environment = self.environment;
+        let (config, environment) = (self.config, self.environment);
+        #[cfg(feature = "tls")]
+        let config = ClusterConfig { uses_tls: self.tls.is_on(), ..config };
         #[cfg(feature = "tls")]
         let environment =
             Environment { connector: self.tls.wrap(environment.connector)?, ..environment };
-        let cluster = Arc::new(Cluster::new(self.config, environment)?);
+        let mut cluster = Cluster::new(config, environment)?;
+        if let Some(credentials) = self.credentials {
+            cluster.authenticate(credentials.load().await?)?;
+        }
         cluster.connect().await?;
-        Ok(Client { cluster })
+        Ok(Client { cluster: Arc::new(cluster) })
     }
 }

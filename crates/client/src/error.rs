@@ -35,6 +35,23 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
+    /// The token or password is malformed, or the token file cannot be read.
+    #[error("cannot use the credentials: {reason}")]
+    #[non_exhaustive]
+    Credentials {
+        /// What is wrong. It never contains the secret.
+        reason: String,
+    },
+    /// The client has a token or password to send, but no TLS, and the broker is not on loopback.
+    #[error(
+        "refusing to send a token or password to {address} in plaintext: enable TLS, or use a \
+         loopback address"
+    )]
+    #[non_exhaustive]
+    CredentialsNeedTls {
+        /// The broker's address.
+        address: String,
+    },
     /// A broker did not respond in time.
     #[error("{} did not respond within {} ms", broker(.address), .after.as_millis())]
     TimedOut {
@@ -131,6 +148,8 @@ impl Error {
             | Self::InvalidTopic(_)
             | Self::Setting { .. }
             | Self::Certificate { .. }
+            | Self::Credentials { .. }
+            | Self::CredentialsNeedTls { .. }
             | Self::OtherCluster { .. } => Kind::Invalid,
             Self::Protocol { .. } => Kind::Fatal,
         }
@@ -172,8 +191,41 @@ impl Error {
         }
     }
 
+    /// Returns whether the client's credentials or permissions don't allow the request. A retry
+    /// cannot succeed until an administrator acts.
+    #[must_use]
+    pub fn is_access_denied(&self) -> bool {
+        matches!(self, Self::Credentials { .. } | Self::CredentialsNeedTls { .. })
+            || matches!(
+                self.code(),
+                Some(
+                    ErrorCode::Unauthenticated
+                        | ErrorCode::TopicAuthorizationFailed
+                        | ErrorCode::GroupAuthorizationFailed
+                        | ErrorCode::ClusterAuthorizationFailed
+                )
+            )
+    }
+
+    /// Returns whether a healthy broker asked the client to send the request again.
+    pub(crate) fn is_deferral(&self) -> bool {
+        matches!(self.code(), Some(ErrorCode::QuotaExceeded | ErrorCode::ReauthenticationRequired))
+    }
+
+    /// Returns how long the broker asked the client to wait before a retry, or zero.
+    pub(crate) fn retry_after(&self) -> Duration {
+        match self {
+            Self::Refused(rejection) => rejection.retry_after.unwrap_or_default(),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Converts the gRPC status of a failed call or stream.
     pub(crate) fn from_status(address: &str, status: &Status) -> Self {
+        // The call may have failed in the client, before it was sent.
+        if let Some(error) = status.source().and_then(|source| source.downcast_ref::<Self>()) {
+            return error.clone();
+        }
         match v1::Error::from_status(status) {
             Some(error) => BrokerError::new(address, error).into(),
             None => Self::unavailable(address, reason(status)),

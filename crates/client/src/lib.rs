@@ -9,6 +9,7 @@
 //!   sends records that keep failing to a dead-letter topic.
 //! - [`Reader`] reads partitions from a given position without a group, like Kafka's `assign()`.
 //! - [`Admin`] manages topics, groups and brokers, like Kafka's `AdminClient`.
+//! - [`Security`] manages users, API tokens, ACLs and quotas.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -84,6 +85,16 @@
 //! `kind` method that says how to react, see [`Kind`]. A write that times out may still have
 //! succeeded: check `maybe_written` before you send it again.
 //!
+//! # Authentication and quotas
+//!
+//! The client sends its [`Credentials`] with every call. A producer needs Write on its topics, a
+//! reader needs Read on its topics, and a consumer also needs Read on its group. The client never
+//! retries `UNAUTHENTICATED` or a missing permission, see [`Error::is_access_denied`].
+//!
+//! When a token expires or is revoked, the broker ends the open streams, and the client reopens
+//! them with its current token. The client also waits when a broker enforces a quota. Neither loses
+//! or duplicates records, but the wait counts towards the timeouts.
+//!
 //! # Tracing and simulation
 //!
 //! With the `otel` feature, OpenTelemetry traces propagate from producers to runners in record
@@ -95,7 +106,9 @@
 pub mod admin;
 mod client;
 mod cluster;
+mod connect_failure;
 mod consumer;
+mod credentials;
 mod deprecated;
 mod environment;
 mod error;
@@ -104,6 +117,7 @@ mod group;
 mod producer;
 mod reader;
 mod runner;
+pub mod security;
 mod settings;
 #[cfg(feature = "tls")]
 mod tls;
@@ -111,10 +125,12 @@ mod trace;
 
 pub use admin::Admin;
 pub use client::{Client, ClientBuilder};
+pub use connect_failure::ConnectFailure;
 pub use consumer::{
     CommitError, ConsumeError, Consumer, ConsumerBuilder, ConsumerRecord, ListenerFuture,
     PartitionLag, PartitionStream, PartitionStreams, RebalanceListener, StartPolicy,
 };
+pub use credentials::Credentials;
 #[expect(deprecated, reason = "re-exports a former name")]
 pub use deprecated::Listening;
 pub use environment::{
@@ -132,6 +148,7 @@ pub use runner::{
     DEAD_LETTER_OFFSET, DEAD_LETTER_PARTITION, DEAD_LETTER_TOPIC, DeadLetters, Handler,
     HandlerError, HandlerErrorKind, Retry, RunError, Runner, RunnerBuilder, RunnerStats,
 };
+pub use security::Security;
 
 #[cfg(feature = "tls")]
 pub use tls::Tls;
@@ -142,5 +159,5 @@ pub use trace::{OtlpError, OtlpExport};
 pub use tidelog_types::batch::{Header, HeaderName};
 pub use tidelog_types::{
     BrokerId, ErrorCode, GroupName, Kind, Offset, PartitionId, Timestamp, TopicId, TopicName,
-    TopicPartition,
+    TopicPartition, acl, user,
 };

@@ -79,6 +79,10 @@ impl From<Tls> for TlsSettings {
 }
 
 impl TlsSettings {
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on
+    }
+
     /// Sets an option by its name in librdkafka. Returns `false` if `key` is not a TLS option.
     pub(crate) fn set(&mut self, key: &str, value: &str) -> Result<bool, Error> {
         match key {

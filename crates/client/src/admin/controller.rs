@@ -6,11 +6,10 @@ use futures_util::FutureExt;
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_types::Kind;
 use tokio::time::{Instant, sleep};
-use tonic::transport::Channel;
 
 use super::{Admin, ResponseFuture, ResultsFuture, admin, pending_items};
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Backoff, best_error};
+use crate::cluster::{ANY_BROKER, Backoff, Channel, best_error};
 
 /// How long the client waits for one broker to respond before it tries the next broker.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);

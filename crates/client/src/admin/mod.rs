@@ -36,7 +36,6 @@ use futures_util::future::BoxFuture;
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_types::{TopicName, TopicPartition};
 use tokio::time::{Instant, sleep};
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 pub use brokers::{PlannedLoad, PlannedMove, Rebalance};
@@ -67,7 +66,7 @@ pub use crate::deprecated::{
 };
 
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Backoff, Cluster, RESPONSE_BYTES_MAX};
+use crate::cluster::{ANY_BROKER, Backoff, Channel, Cluster, RESPONSE_BYTES_MAX};
 
 /// The results of a request for several items, such as topics or partitions. Each result is paired
 /// with the key that identifies its item.

@@ -3,11 +3,11 @@
 use futures_util::FutureExt;
 use tidelog_proto::v1;
 use tidelog_types::{BrokerId, LogIndex, Offset, Term, TopicPartition};
-use tonic::transport::Channel;
 
 use super::decode::offset;
 use super::{Admin, LeaderInfo, PerItem, ResultsFuture, admin};
 use crate::Error;
+use crate::cluster::Channel;
 use crate::error::BrokerError;
 
 type DescribedRaft = Option<v1::describe_partition_raft_result::Result>;

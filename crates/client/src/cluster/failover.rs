@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep};
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::{Backoff, Cluster, best_error};
+use super::{Backoff, Channel, Cluster, best_error};
 use crate::Error;
 
 /// Remembers which broker last responded. The next request tries that broker first, because it is

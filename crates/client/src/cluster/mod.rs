@@ -5,15 +5,17 @@
 //! the first response. [`Cluster::request_in_turn`] fails over from one broker to the next, for
 //! requests that must not run concurrently.
 
+mod authenticated;
 mod channel;
 mod failover;
 mod metadata;
+mod old_brokers;
 mod refresh;
 
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -25,13 +27,15 @@ use tidelog_proto::v1::{self, DescribeClusterRequest, DescribeClusterResponse};
 use tidelog_types::ErrorCode;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
+pub(crate) use authenticated::Channel;
 pub(crate) use channel::{BATCH_MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
 pub(crate) use failover::{PreferredBroker, Timeouts};
 pub(crate) use metadata::{Leader, TopicMetadata};
+pub(crate) use old_brokers::OldBrokers;
 
+use crate::credentials::Authorization;
 use crate::error::Attempt;
 use crate::{Environment, Error};
 use metadata::Metadata;
@@ -56,6 +60,7 @@ pub(crate) struct ClusterConfig {
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) metadata_age: Duration,
+    pub(crate) uses_tls: bool,
 }
 
 impl ClusterConfig {
@@ -67,6 +72,7 @@ impl ClusterConfig {
             connect_timeout: Duration::from_secs(4),
             request_timeout: Duration::from_secs(15),
             metadata_age: Duration::from_secs(60),
+            uses_tls: false,
         }
     }
 }
@@ -78,6 +84,7 @@ impl ClusterConfig {
 pub(crate) struct Cluster {
     config: ClusterConfig,
     environment: Environment,
+    authorization: Option<Arc<Authorization>>,
     control: Mutex<HashMap<String, Channel>>,
     metadata: Metadata,
     refreshes: Refreshes,
@@ -109,10 +116,26 @@ impl Cluster {
         Ok(Self {
             config,
             environment,
+            authorization: None,
             control: Mutex::default(),
             metadata: Metadata::default(),
             refreshes: Refreshes::default(),
         })
+    }
+
+    /// Makes the client send `authorization` with every call.
+    pub(crate) fn authenticate(&mut self, authorization: Authorization) -> Result<(), Error> {
+        self.config.bootstrap.iter().try_for_each(|address| self.check_private(address))?;
+        self.authorization = Some(Arc::new(authorization));
+        Ok(())
+    }
+
+    /// Fails unless a secret that is sent to `address` is encrypted or stays on this machine.
+    pub(crate) fn check_private(&self, address: &str) -> Result<(), Error> {
+        if self.config.uses_tls || authenticated::is_loopback(address) {
+            return Ok(());
+        }
+        Err(Error::CredentialsNeedTls { address: address.to_owned() })
     }
 
     pub(crate) fn environment(&self) -> &Environment {
@@ -182,7 +205,12 @@ impl Cluster {
     /// Returns a new, unshared channel to `address`. It connects lazily and reconnects after a
     /// failure.
     pub(crate) fn dial(&self, address: &str) -> Result<Channel, Error> {
-        channel::dial(&self.environment, address, &self.config.client_id)
+        if self.authorization.is_some() {
+            // A broker on loopback may advertise addresses that are not.
+            self.check_private(address)?;
+        }
+        let transport = channel::dial(&self.environment, address, &self.config.client_id)?;
+        Ok(Channel { transport, authorization: self.authorization.clone() })
     }
 
     /// Lists the addresses to try, without duplicates: the known brokers, then the bootstrap
@@ -214,6 +242,19 @@ impl Cluster {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         self.call(address, within, call).await.map(Response::into_inner)
+    }
+
+    /// Like [`Cluster::request`] with the request timeout, but sends the request again if the
+    /// broker throttles it or asks for reauthentication.
+    pub(crate) async fn request_at<T, F>(
+        &self,
+        address: &str,
+        call: impl Fn(Channel) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        while_deferred(self.request_timeout(), |left| self.request(address, left, &call)).await
     }
 
     /// Like [`Cluster::request`], but keeps the response's headers.
@@ -249,6 +290,14 @@ impl Cluster {
         within: Duration,
         call: impl Fn(Channel) -> F,
     ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        while_deferred(within, |left| self.hedge(left, &call)).await
+    }
+
+    /// Asks each broker at most once, for [`Cluster::request_any`].
+    async fn hedge<T, F>(&self, within: Duration, call: impl Fn(Channel) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
@@ -299,6 +348,28 @@ impl Cluster {
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cluster").field("config", &self.config).finish_non_exhaustive()
+    }
+}
+
+/// Repeats `attempt` for up to `within`, while a broker throttles it or asks for reauthentication.
+/// `attempt` receives the time that is left.
+async fn while_deferred<T, F>(within: Duration, attempt: impl Fn(Duration) -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let deadline = Instant::now() + within;
+    let mut backoff = Backoff::long();
+    loop {
+        match attempt(deadline.saturating_duration_since(Instant::now())).await {
+            Err(error) if error.is_deferral() => {
+                let pause = backoff.next().max(error.retry_after());
+                if Instant::now() + pause >= deadline {
+                    return Err(error);
+                }
+                sleep(pause).await;
+            }
+            result => return result,
+        }
     }
 }
 

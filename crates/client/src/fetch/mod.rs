@@ -23,11 +23,10 @@ use std::time::Duration;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
-use tonic::transport::Channel;
 
 pub(crate) use fetcher::Fetcher;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Channel, Cluster};
 use crate::{Error, ReadError, ReadRecord, Until};
 
 /// The lower and upper bounds on one partition's share of the fetch buffer.

@@ -9,12 +9,11 @@ use tidelog_proto::v1;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_types::{GroupName, TopicPartition};
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::{CommittedOffset, partition};
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
+use crate::cluster::{ANY_BROKER, Channel, Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
 use crate::error::BrokerError;
 
 /// How long the client waits for one broker before it tries the next. It covers a coordinator

@@ -13,11 +13,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::transport::Channel;
 
 use super::completion::Written;
 use crate::Error;
-use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Cluster};
+use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Channel, Cluster};
 
 /// The timeout for opening a produce stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
