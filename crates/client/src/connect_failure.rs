@@ -53,7 +53,7 @@ impl Error {
 }
 
 /// Classifies the reason of a failed connection, which [`Error::Unavailable`] holds only as text.
-/// The tests in `tidelog-testing` check these phrases against real handshakes.
+/// The tests in `tidelog-testing` check the classification against real handshakes.
 fn of_tls(reason: &str) -> Option<ConnectFailure> {
     const PHRASES: [(&str, ConnectFailure); 8] = [
         ("listener requires TLS", ConnectFailure::TlsRequired),

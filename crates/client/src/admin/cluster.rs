@@ -146,7 +146,7 @@ impl Admin {
     pub async fn configuration_at(&self, address: &str) -> Result<String, Error> {
         let request = v1::DescribeConfigurationRequest {};
         let send = |channel| async move { admin(channel).describe_configuration(request).await };
-        let response = self.cluster.request(address, self.cluster.request_timeout(), send).await?;
+        let response = self.cluster.request_at(address, send).await?;
         Ok(response.toml)
     }
 
@@ -157,8 +157,11 @@ impl Admin {
     /// If the filter is malformed, or that broker does not respond.
     pub async fn set_log_level(&self, address: &str, filter: &str) -> Result<String, Error> {
         let request = v1::SetLogLevelRequest { filter: filter.to_owned() };
-        let send = |channel| async move { admin(channel).set_log_level(request).await };
-        let response = self.cluster.request(address, self.cluster.request_timeout(), send).await?;
+        let send = |channel| {
+            let request = request.clone();
+            async move { admin(channel).set_log_level(request).await }
+        };
+        let response = self.cluster.request_at(address, send).await?;
         Ok(response.previous_filter)
     }
 }

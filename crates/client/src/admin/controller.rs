@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
-use tidelog_types::Kind;
+use tidelog_types::{ErrorCode, Kind};
 use tokio::time::{Instant, sleep};
 
 use super::{Admin, ResponseFuture, ResultsFuture, admin, pending_items};
@@ -85,14 +85,16 @@ impl Admin {
                     }
                 }
                 Err(error) if error.is_retriable() => {
-                    maybe_applied |= !matches!(error, Error::Refused(_));
+                    // A broker also ends a call that is under way to ask for reauthentication.
+                    maybe_applied |= !matches!(error, Error::Refused(_))
+                        || error.code() == Some(ErrorCode::ReauthenticationRequired);
                     failed.retain(|(tried, _)| *tried != address);
                     failed.push((address, error.clone()));
                     error
                 }
                 Err(error) => return Err(error),
             };
-            let pause = backoff.next();
+            let pause = backoff.next().max(error.retry_after());
             if Instant::now() + pause >= deadline {
                 break;
             }

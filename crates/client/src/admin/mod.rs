@@ -161,7 +161,8 @@ impl Admin {
                     _ => None,
                 });
             let failed = failed.collect::<Vec<_>>();
-            let pause = backoff.next();
+            let pause =
+                failed.iter().map(|(_, error)| error.retry_after()).fold(backoff.next(), Ord::max);
             if failed.is_empty() || Instant::now() + pause >= deadline {
                 break;
             }

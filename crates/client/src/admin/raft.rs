@@ -160,9 +160,9 @@ impl Admin {
         partitions: impl IntoIterator<Item = TopicPartition>,
     ) -> Result<PerItem<TopicPartition, RaftDescription>, Error> {
         let partitions = partitions.into_iter().collect::<Vec<_>>();
-        let asked = partitions.iter().map(v1::TopicPartition::from).collect();
-        let send = |channel| describe_rafts(channel, asked);
-        let responses = self.cluster.request(address, self.cluster.request_timeout(), send).await?;
+        let asked = || partitions.iter().map(v1::TopicPartition::from).collect();
+        let send = |channel| describe_rafts(channel, asked());
+        let responses = self.cluster.request_at(address, send).await?;
         let responses = responses.into_iter().map(|response| read_raft(address, response));
         Ok(partitions.into_iter().zip(responses).collect())
     }

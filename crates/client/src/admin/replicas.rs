@@ -75,7 +75,7 @@ impl Admin {
     async fn hosted_replicas(&self, address: &str) -> Result<Vec<v1::HostedReplica>, Error> {
         let request = v1::DescribeReplicasRequest {};
         let send = |channel| async move { admin(channel).describe_replicas(request).await };
-        Ok(self.cluster.request(address, self.cluster.request_timeout(), send).await?.replicas)
+        Ok(self.cluster.request_at(address, send).await?.replicas)
     }
 }
 

@@ -48,7 +48,7 @@ impl Admin {
     pub async fn tls_at(&self, address: &str) -> Result<Vec<ListenerTls>, Error> {
         let request = v1::DescribeConfigurationRequest {};
         let send = |channel| async move { admin(channel).describe_configuration(request).await };
-        let response = self.cluster.request(address, self.cluster.request_timeout(), send).await?;
+        let response = self.cluster.request_at(address, send).await?;
         Ok(response.tls.into_iter().map(ListenerTls::from).collect())
     }
 }

@@ -15,7 +15,7 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, TopicName, TopicPartition};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Backoff, Cluster, TopicMetadata, metadata_client, unreachable};
+use super::{Backoff, Cluster, TopicMetadata, metadata_client, unreachable, while_deferred};
 use crate::Error;
 use crate::error::BrokerError;
 
@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     /// Refreshes the metadata of `topic`, asking the broker at `avoid` last. Fails if no broker
-    /// responds or none knows the topic.
+    /// responds, none knows the topic, or the client may not describe it.
     pub(crate) async fn refresh(
         self: &Arc<Self>,
         topic: &TopicName,
@@ -134,7 +134,8 @@ impl Cluster {
             if let Some(not_before) = not_before {
                 sleep_until(not_before).await;
             }
-            cluster.fetch_topic(&asked, addresses).await
+            let fetch = |_| cluster.fetch_topic(&asked, addresses.clone());
+            while_deferred(cluster.request_timeout(), fetch).await
         };
         let shared = shared.boxed().shared();
         if let Some(weak) = shared.downgrade() {
@@ -179,7 +180,7 @@ impl Cluster {
         match found_by {
             Some(_) => Ok(()),
             None if unknown => Err(Error::UnknownTopic { topic: topic.clone() }),
-            None => Err(unreachable(&failed)),
+            None => Err(refresh_error(&failed)),
         }
     }
 
@@ -208,4 +209,12 @@ impl Cluster {
             None => Err(Error::protocol(address, "it lacks the metadata of the requested topic")),
         }
     }
+}
+
+/// Picks the error to report after no broker described the topic. The caller retries
+/// `Error::Unreachable`, so that error must not hide a denial or a throttle time.
+fn refresh_error(failed: &[(String, Error)]) -> Error {
+    let find = |is: fn(&Error) -> bool| failed.iter().map(|(_, error)| error).find(|it| is(it));
+    let found = find(Error::is_access_denied).or_else(|| find(Error::is_deferral));
+    found.cloned().unwrap_or_else(|| unreachable(failed))
 }

@@ -86,7 +86,8 @@ impl Core {
             let tried = self.try_commit(&member, commits, left, &mut outcome).await;
             let Some(commit) = tried.again.first() else { return outcome };
             let in_time = if !tried.stale {
-                timeout_at(deadline, sleep(backoff.next())).await.is_ok()
+                let throttle = tried.last.as_ref().map(Error::retry_after).unwrap_or_default();
+                timeout_at(deadline, sleep(backoff.next().max(throttle))).await.is_ok()
             } else if self.member().as_ref() == Some(&member) {
                 // Our member epoch is stale. Wait for the heartbeat response that carries the new
                 // one.

@@ -37,7 +37,10 @@ pub enum ConsumeError {
         source: Box<Error>,
     },
     /// The group's coordinator is unreachable, or has rejected the consumer.
-    #[error("group {group} is not available")]
+    #[error(
+        "group {group} {}",
+        if .source.is_access_denied() { "cannot be accessed" } else { "is not available" }
+    )]
     Group {
         /// The group.
         group: GroupName,
@@ -104,7 +107,18 @@ impl ConsumeError {
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Start { source, .. } | Self::Group { source, .. } => source.code(),
+            Self::Partition(error) => error.code(),
             _ => None,
+        }
+    }
+
+    /// See [`Error::is_access_denied`].
+    #[must_use]
+    pub fn is_access_denied(&self) -> bool {
+        match self {
+            Self::Start { source, .. } | Self::Group { source, .. } => source.is_access_denied(),
+            Self::Partition(error) => error.is_access_denied(),
+            _ => false,
         }
     }
 }

@@ -176,6 +176,14 @@ impl Heartbeater {
 }
 
 impl TargetAssignment {
+    /// Returns whether the member must act on this assignment, given that it has applied `old`.
+    ///
+    /// The version number alone does not tell. For a pattern subscription, the broker hides the
+    /// topics that the member may not describe, so an ACL can add or remove partitions.
+    pub(super) fn differs_from(&self, old: &Self) -> bool {
+        self.revision != old.revision || !self.partitions.keys().eq(old.partitions.keys())
+    }
+
     fn from_proto(response: v1::HeartbeatResponse) -> Result<Self, Error> {
         let mut partitions = BTreeMap::new();
         for assigned in response.assignment {

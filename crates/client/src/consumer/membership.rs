@@ -175,8 +175,8 @@ struct Membership<'a> {
     heartbeater: Heartbeater,
     /// The latest target assignment.
     target: Option<Arc<TargetAssignment>>,
-    /// The version number of the last target assignment that the consumer has fully applied.
-    settled: u64,
+    /// Whether the consumer must compare its partitions with the target assignment again.
+    must_reconcile: bool,
     /// Set while the consumer closes.
     is_closing: bool,
     /// The caller that is waiting in `Consumer::close`.
@@ -189,8 +189,17 @@ impl<'a> Membership<'a> {
     fn new(core: Arc<Core>, closing: &'a mut oneshot::Receiver<Closed>) -> Self {
         let heartbeater = Heartbeater::new(&core);
         let last_response = Instant::now();
-        let (target, settled, is_closing, reply) = (None, 0, false, None);
-        Self { core, closing, heartbeater, target, settled, is_closing, reply, last_response }
+        let (target, must_reconcile, is_closing, reply) = (None, false, false, None);
+        Self {
+            core,
+            closing,
+            heartbeater,
+            target,
+            must_reconcile,
+            is_closing,
+            reply,
+            last_response,
+        }
     }
 
     async fn run(&mut self) -> End {
@@ -218,8 +227,9 @@ impl<'a> Membership<'a> {
                 step = maybe(&mut work) => {
                     work = None;
                     match step {
-                        Step::Settled(revision) => self.settled = revision,
+                        Step::Settled => {}
                         Step::Released(revision) => {
+                            self.must_reconcile = true;
                             self.heartbeater.acknowledge(revision);
                             if self.heartbeater.may_interrupt() {
                                 heartbeat = self.next_heartbeat(HeartbeatMode::Now);
@@ -257,13 +267,12 @@ impl<'a> Membership<'a> {
 
     /// Returns the next job to run, if any: releasing all partitions because the consumer is
     /// closing, or applying a new assignment from the coordinator.
-    fn next_work(&self) -> Option<BoxFuture<'static, Step>> {
+    fn next_work(&mut self) -> Option<BoxFuture<'static, Step>> {
         let core = Arc::clone(&self.core);
         if self.is_closing {
             return Some(release_all(core).boxed());
         }
-        let target = self.target.as_ref()?;
-        (target.revision != self.settled).then(|| reconcile(core).boxed())
+        std::mem::take(&mut self.must_reconcile).then(|| reconcile(core).boxed())
     }
 
     /// Handles a heartbeat's result. Returns `Some` if the membership has ended.
@@ -279,6 +288,8 @@ impl<'a> Membership<'a> {
                 self.last_response = Instant::now();
                 self.heartbeater.on_response(&target);
                 let (id, epoch) = (self.heartbeater.member_id().to_owned(), target.member_epoch);
+                self.must_reconcile |=
+                    self.target.as_ref().is_none_or(|old| target.differs_from(old));
                 let target = Arc::new(target);
                 core.adopt(Member { id, epoch }, &target);
                 self.target = Some(target);

@@ -13,8 +13,8 @@ use super::cursor::Cursor;
 /// The outcome of one step towards owning the partitions that the coordinator has assigned to this
 /// member.
 pub(super) enum Step {
-    /// The owned partitions match the target assignment with this version number, or a later one.
-    Settled(u64),
+    /// The owned partitions match the target assignment, unless it changed during the step.
+    Settled,
     /// The member released the partitions that the coordinator revoked. The value is the version of
     /// the assignment that revoked them. The next heartbeat must report the release.
     Released(u64),
@@ -49,7 +49,7 @@ pub(super) async fn reconcile(core: Arc<Core>) -> Step {
         core.emit_streams(&new);
         core.start(new);
     }
-    Step::Settled(changes.revision)
+    Step::Settled
 }
 
 /// Releases all partitions when the consumer closes.

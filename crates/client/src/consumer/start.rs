@@ -195,6 +195,16 @@ impl Core {
             let outcome = self.commit(commits.collect(), self.cluster.request_timeout()).await;
             self.begin_committed(&mut found);
             let Err(error) = outcome else { return };
+            if let CommitError::Refused { partition, source, .. } = &error
+                && source.is_access_denied()
+            {
+                // Permissions apply to whole topics, so stop all of this topic's partitions.
+                let is_denied = |first: &Initial| first.cursor.partition.topic == partition.topic;
+                for Initial { cursor, .. } in found.iter().filter(|first| is_denied(first)) {
+                    cursor.fail(start_error(cursor, Error::clone(source)));
+                }
+                found.retain(|first| !is_denied(first));
+            }
             if found.is_empty() {
                 return;
             }

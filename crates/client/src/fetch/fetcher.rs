@@ -166,6 +166,9 @@ impl<O: Sink> Fetcher<O> {
                 if self.follow_hint(error) {
                     continue;
                 }
+                if error.is_deferral() {
+                    sleep(error.retry_after()).await;
+                }
             }
             let address = leader.as_ref().map(|leader| leader.address.to_string());
             match self.source.cluster.refresh(&self.name.topic, address.as_deref()).await {
@@ -187,6 +190,7 @@ impl<O: Sink> Fetcher<O> {
                         return Err(self.client(error));
                     }
                 }
+                Err(error) if error.is_access_denied() => return Err(self.client(error)),
                 Err(error) => problem = Some(error),
             }
             let (after, elapsed) =

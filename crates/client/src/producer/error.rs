@@ -127,6 +127,13 @@ impl ProduceError {
         }
     }
 
+    /// See [`Error::is_access_denied`]. The producer stays usable, and later records succeed once
+    /// it has access.
+    #[must_use]
+    pub fn is_access_denied(&self) -> bool {
+        matches!(&self.inner.reason, ProduceFailure::Client(error) if error.is_access_denied())
+    }
+
     /// Returns the error's category, which tells the caller how to react.
     #[must_use]
     pub fn kind(&self) -> Kind {

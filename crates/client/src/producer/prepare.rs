@@ -100,10 +100,13 @@ pub(super) async fn init_producer(
                     || Error::protocol(ANY_BROKER, "it lacks a new producer id or epoch"),
                 );
             }
-            Err(error) if error.is_retriable() => on_error(error),
+            Err(error) if error.is_retriable() => {
+                let pause = backoff.next().max(error.retry_after());
+                on_error(error);
+                sleep(pause).await;
+            }
             Err(error) => return Err(error),
         }
-        sleep(backoff.next()).await;
     }
 }
 
@@ -126,7 +129,14 @@ async fn find_leader(
             let link = core.links.to(cluster, &leader.address)?;
             match timeout(OPEN_POLL_INTERVAL, link.opened()).await {
                 Ok(Ok(())) => return Ok(Session { link, leader: leader.clone() }),
-                Ok(Err(error)) => on_error(error),
+                Ok(Err(error)) if error.is_access_denied() => return Err(error),
+                Ok(Err(error)) => {
+                    let throttle = error.retry_after();
+                    on_error(error);
+                    if !throttle.is_zero() {
+                        sleep(throttle).await;
+                    }
+                }
                 // The produce stream has not opened yet. It keeps connecting in the background, and
                 // the next iteration checks it again.
                 Err(_) => {}
@@ -151,6 +161,7 @@ async fn find_leader(
                 sleep(backoff.next()).await;
                 continue;
             }
+            Err(error) if error.is_access_denied() => return Err(error),
             Err(error) => on_error(error),
         }
         if known() == leader {

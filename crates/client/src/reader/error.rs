@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 use tidelog_types::batch::BatchError;
-use tidelog_types::{Kind, Offset, TopicPartition};
+use tidelog_types::{ErrorCode, Kind, Offset, TopicPartition};
 
 use crate::Error;
 
@@ -100,6 +100,22 @@ impl ReadError {
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         matches!(self.kind(), Kind::Fatal | Kind::Corrupt)
+    }
+
+    /// See [`Error::is_access_denied`].
+    #[must_use]
+    pub fn is_access_denied(&self) -> bool {
+        matches!(self, Self::Client { source, .. } if source.is_access_denied())
+    }
+
+    /// Returns the broker's error code, if a broker rejected the fetch.
+    #[must_use]
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::OffsetOutOfRange { .. } => Some(ErrorCode::OffsetOutOfRange),
+            Self::Unavailable { source, .. } | Self::Client { source, .. } => source.code(),
+            Self::Gap { .. } | Self::Corrupt { .. } => None,
+        }
     }
 }
 

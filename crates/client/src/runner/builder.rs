@@ -161,7 +161,8 @@ impl RunnerBuilder {
     ///
     /// # Errors
     /// If a setting is missing or invalid, a dead-letter topic is missing and may not be created,
-    /// or no broker responds.
+    /// or no broker responds. With ACLs, the runner needs Write on its dead-letter topics, and
+    /// Create on those that are missing, unless it uses [`DeadLetters::nowhere`].
     pub async fn build(self) -> Result<Runner, Error> {
         let topics = self.topics?;
         if self.concurrency_max == 0 || self.concurrency_max > Semaphore::MAX_PERMITS {

@@ -182,7 +182,8 @@ impl Default for DeadLetters {
 pub(super) struct DeadLetterWriter {
     dead_letters: DeadLetters,
     admin: Admin,
-    producer: Producer,
+    /// `None` if dead-lettering is off, so that the runner needs no permission to write.
+    producer: Option<Producer>,
     /// The dead-letter topics that are known to exist, by source topic.
     targets: Mutex<BTreeMap<TopicName, TopicName>>,
 }
@@ -202,7 +203,10 @@ impl DeadLetterWriter {
                 targets.insert(topic.clone(), target);
             }
         }
-        let producer = client.producer().record_bytes_max(BATCH_BYTES_MAX).build().await?;
+        let producer = match dead_letters.destination {
+            Destination::Nowhere => None,
+            _ => Some(client.producer().record_bytes_max(BATCH_BYTES_MAX).build().await?),
+        };
         Ok(Self { dead_letters, admin, producer, targets: Mutex::new(targets) })
     }
 
@@ -249,7 +253,7 @@ impl DeadLetterWriter {
             warn!(%topic, offset = record.offset.0, "handler failed on a record from a dead-letter topic, skipping the record");
             return Ok(());
         }
-        let Some(target) = &self.target(topic).await? else {
+        let (Some(target), Some(producer)) = (&self.target(topic).await?, &self.producer) else {
             return Err(RunError::Dead {
                 topic: record.topic.clone(),
                 partition: record.partition,
@@ -259,7 +263,7 @@ impl DeadLetterWriter {
         };
         let mut letter = letter(target, record, failure);
         loop {
-            match self.producer.send(letter.clone()).await {
+            match producer.send(letter.clone()).await {
                 Ok(_) => return Ok(()),
                 Err(error) if matches!(error.failure(), ProduceFailure::OffsetUnknown) => {
                     return Ok(());

@@ -121,6 +121,9 @@ impl Dispatcher {
             Err(error) if error.is_fatal() || matches!(error, ConsumeError::NoOffset { .. }) => {
                 return Err(error.into());
             }
+            // Stop if access is denied. Otherwise, the runner would keep partitions that it never
+            // reads again.
+            Err(error) if error.is_access_denied() => return Err(error.into()),
             // The partition cannot be read until an operator resets its offset. Keep running
             // anyway. If this runner stopped, the partition would be reassigned to another runner
             // and stop that one too, until the whole group was down.

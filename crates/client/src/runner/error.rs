@@ -65,6 +65,20 @@ impl RunError {
         matches!(self.kind(), Kind::Retry | Kind::Redirect)
     }
 
+    /// See [`Error::is_access_denied`].
+    #[must_use]
+    pub fn is_access_denied(&self) -> bool {
+        match self {
+            Self::Client(error) => error.is_access_denied(),
+            Self::Consume(error) => error.is_access_denied(),
+            Self::Commit(CommitError::Refused { source, .. } | CommitError::Leave(source)) => {
+                source.is_access_denied()
+            }
+            Self::DeadLetter { source, .. } => source.is_access_denied(),
+            _ => false,
+        }
+    }
+
     /// Always returns `true`, because the runner has stopped.
     #[must_use]
     pub fn is_fatal(&self) -> bool {

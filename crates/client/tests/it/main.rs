@@ -12,3 +12,4 @@ mod producer;
 mod random;
 mod reader;
 mod runner;
+mod security;

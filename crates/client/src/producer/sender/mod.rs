@@ -155,7 +155,11 @@ impl Sender {
             }
             ready = maybe(&mut self.preparing), if self.preparing.is_some() => {
                 self.preparing = None;
-                self.on_ready(ready.map_err(Ended)?);
+                match ready {
+                    Ok(ready) => self.on_ready(ready),
+                    Err(error) if error.is_access_denied() => self.on_denied(&error),
+                    Err(error) => return Err(Ended(error)),
+                }
                 return Ok(());
             }
             status = maybe(&mut self.leader_check), if self.leader_check.is_some() => {

@@ -81,6 +81,21 @@ impl Sender {
         self.prepare(pause, None);
     }
 
+    /// Fails all of the partition's batches, because the broker would deny each of them. The task
+    /// keeps running: the next record bumps the producer epoch and tries again, so the producer
+    /// recovers once it has access.
+    pub(super) fn on_denied(&mut self, error: &Error) {
+        for batch in self.window.take_all() {
+            fail(batch, error.clone().into());
+        }
+        let unsent = self.partition.accumulator.locked().take_older(Instant::now());
+        for batch in unsent {
+            batch.promise.complete(Err(ProduceError::new(error.clone(), false)));
+        }
+        self.to_replace = Some(self.window.identity());
+        (self.session, self.preparing, self.leader_check) = (None, None, None);
+    }
+
     fn timed_out(&self) -> ProduceFailure {
         let last = self.last_error.locked().clone().map(Box::new);
         ProduceFailure::TimedOut { after: self.core.config.delivery_timeout, last }
@@ -91,13 +106,14 @@ impl Sender {
         let Some(session) = self.session.take() else { return };
         let (topic, partition) = (&self.name.topic, self.name.partition.0);
         debug!(%topic, partition, err = %error, "produce stream failed");
+        let retry_after = error.retry_after();
         *self.last_error.locked() = Some(error);
         if let Some(failure) = self.window.abandon() {
             // The broker had rejected a batch before the stream broke. Handle that rejection
             // instead, because it says more about the cause.
             return self.recover(failure, Some(session));
         }
-        self.retry(Some(session.leader), None);
+        self.retry(Some(session.leader), Some(retry_after));
     }
 
     /// Handles the rejection of the oldest batch, once no request is in flight.
@@ -134,6 +150,7 @@ impl Sender {
             Some(ErrorCode::CorruptMessage) if self.failures < CORRUPT_RETRIES => {
                 self.retry(None, None);
             }
+            _ if reason.is_access_denied() => self.on_denied(&reason),
             _ if kind == Kind::Redirect => {
                 self.session = None;
                 let leader_changed = rejection.leader.is_some_and(|hint| {

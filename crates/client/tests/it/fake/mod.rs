@@ -8,6 +8,7 @@ mod group;
 mod groups;
 mod metadata;
 mod produce;
+mod security;
 mod world;
 
 use std::net::SocketAddr;
@@ -92,6 +93,7 @@ fn serve(broker: Broker) -> Runtime {
             .add_service(log)
             .add_service(MetadataServiceServer::new(broker.clone()))
             .add_service(GroupServiceServer::new(broker.clone()))
+            .add_service(security::Scripted(broker.clone()))
             .add_service(AdminServiceServer::new(broker))
             .serve_with_incoming(incoming);
         served.await.unwrap();

@@ -72,6 +72,8 @@ pub(crate) struct State {
     pub(crate) fetched_ahead_max: u64,
     /// The bandwidth to a reader, in bytes per second.
     pub(crate) link_rate: Option<u64>,
+    /// The responses to the next calls of the security service.
+    pub(crate) security_errors: VecDeque<Error>,
 }
 
 pub(crate) struct Topic {
