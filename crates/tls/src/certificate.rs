@@ -13,7 +13,7 @@ use time::format_description::well_known::Rfc3339;
 use x509_parser::prelude::{ASN1Time, GeneralName};
 
 use crate::pem::{Seen, read_certificates};
-use crate::{Error, Problem};
+use crate::{Error, Problem, subject};
 
 /// A parsed certificate.
 #[derive(Clone, Debug)]
@@ -21,6 +21,10 @@ use crate::{Error, Problem};
 pub struct Certificate {
     /// The subject's distinguished name. The certificate's owner chose this text.
     pub subject: String,
+    /// The subject in the form of RFC 2253, in which different subjects never look the same.
+    pub distinguished_name: String,
+    /// The subject's common name, if it has exactly one.
+    pub common_name: Option<String>,
     /// The start of the validity period.
     pub not_before: SystemTime,
     /// The end of the validity period.
@@ -55,6 +59,8 @@ impl Certificate {
         });
         Ok(Self {
             subject: parsed.subject().to_string(),
+            distinguished_name: subject::distinguished_name(parsed.subject()),
+            common_name: subject::common_name(parsed.subject()),
             not_before: system_time(parsed.validity().not_before),
             not_after: system_time(parsed.validity().not_after),
             hosts: names.iter().filter_map(host).collect(),

@@ -33,12 +33,21 @@ impl ClientTls {
     /// If a file is unusable, the key does not match, or the certificate is not valid now.
     pub fn load(ca: Option<PathBuf>, files: Option<KeyFiles>) -> Result<Self, Error> {
         let load = move |seen: &mut Seen| {
-            let roots = match &ca {
-                Some(ca) => read_roots(ca, seen)?,
-                None => system_roots(seen)?,
-            };
+            let roots = roots(ca.as_deref(), seen)?;
             let identity = files.as_ref().map(|files| files.read(seen)).transpose()?;
             Ok(client_config(builder().with_root_certificates(roots), identity.as_ref()))
+        };
+        Ok(Self { config: Arc::new(Reloading::new(load)?), read_at: Mutex::new(Instant::now()) })
+    }
+
+    /// Like [`ClientTls::load`], for a client of an HTTP/1.1 server.
+    ///
+    /// # Errors
+    /// If the CAs cannot be read.
+    pub fn for_https(ca: Option<PathBuf>) -> Result<Self, Error> {
+        let load = move |seen: &mut Seen| {
+            let builder = builder().with_root_certificates(roots(ca.as_deref(), seen)?);
+            Ok(Arc::new(builder.with_no_client_auth()))
         };
         Ok(Self { config: Arc::new(Reloading::new(load)?), read_at: Mutex::new(Instant::now()) })
     }
@@ -72,6 +81,13 @@ impl ClientTls {
         }
         // Set the time last, so that a concurrent connection does not use the old files.
         *self.read_at.locked() = Instant::now();
+    }
+}
+
+fn roots(ca: Option<&Path>, seen: &mut Seen) -> Result<Arc<RootCertStore>, Error> {
+    match ca {
+        Some(ca) => read_roots(ca, seen),
+        None => system_roots(seen),
     }
 }
 

@@ -26,6 +26,7 @@ mod handshake;
 mod pem;
 mod reload;
 mod server;
+mod subject;
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
