@@ -100,6 +100,14 @@ pub fn encode_response<M: Message>(correlation_id: i32, version: i16, response: 
     to.finish()
 }
 
+/// Encodes a SASL message without a header, as it is sent after version 0 of `SaslHandshake`.
+#[must_use]
+pub fn encode_bare(message: &[u8]) -> Frame {
+    let mut to = Encoder::default();
+    to.put(message);
+    to.finish()
+}
+
 /// Encodes a request, as a client does.
 pub fn encode_request<C: Call>(
     correlation_id: i32,

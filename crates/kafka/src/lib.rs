@@ -34,6 +34,7 @@ pub use api::{ApiKey, Call, Message, Request};
 pub use decoder::{DecodeError, ELEMENTS_MAX};
 pub use encoder::Frame;
 pub use frame::{
-    Decoded, Header, RequestError, decode_request, decode_response, encode_request, encode_response,
+    Decoded, Header, RequestError, decode_request, decode_response, encode_bare, encode_request,
+    encode_response,
 };
-pub use wire::{Records, Uuid};
+pub use wire::{Float, Records, Uuid};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::{Records, Uuid};
+use crate::{Float, Records, Uuid};
 
 /// Generates a distinct value for each field, so that a test notices if two fields are swapped.
 pub(crate) trait Sample {
@@ -28,6 +28,7 @@ samples! {
     u16: |n| n.into();
     i32: |n| n.into();
     i64: |n| n.into();
+    Float: |n| Float(n.into());
     Uuid: |n| Uuid(n.into());
     String: |n| "é".repeat(n.into());
     Bytes: |n| vec![n; usize::from(n) * 20].into();

@@ -61,6 +61,28 @@ impl Wire for bool {
     }
 }
 
+/// A 64-bit floating-point number. Two are equal if their bits are.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Float(pub f64);
+
+impl PartialEq for Float {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.to_bits() == other.0.to_bits()
+    }
+}
+
+impl Eq for Float {}
+
+impl Wire for Float {
+    fn read(from: &mut Decoder) -> Result<Self, DecodeError> {
+        from.fixed().map(f64::from_be_bytes).map(Self)
+    }
+
+    fn write(&self, to: &mut Encoder) {
+        to.put(&self.0.to_be_bytes());
+    }
+}
+
 impl Wire for Uuid {
     fn read(from: &mut Decoder) -> Result<Self, DecodeError> {
         u128::read(from).map(Self)
