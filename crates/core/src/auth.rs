@@ -1,9 +1,13 @@
 //! Who is calling, and what the caller may do.
 //!
-//! The operations and resources follow Kafka's ACLs (KIP-11). By default, a broker allows
-//! everything.
+//! The operations and resources follow Kafka's ACLs (KIP-11). A program that embeds a broker can
+//! install an [`Authorizer`], which must agree in addition to the ACLs.
 
 use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tidelog_types::acl::AclOperation;
 
 use crate::network::Endpoint;
 
@@ -33,16 +37,28 @@ pub struct Caller {
     pub listener: Endpoint,
     /// The name that the client gave itself, such as gRPC's user agent. It is not verified.
     pub client_id: String,
+    /// The client's IP address, if it is known.
+    pub host: Option<IpAddr>,
+    /// The principals of the caller's OIDC groups, such as `Group:oidc:ops`.
+    pub groups: Arc<[String]>,
+}
+
+impl Caller {
+    pub(crate) fn new(principal: Principal, listener: Endpoint) -> Self {
+        Self { principal, listener, client_id: String::new(), host: None, groups: Arc::default() }
+    }
 }
 
 /// The identity of a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Principal {
-    /// Any caller on the client listener or the Kafka listener.
+    /// A client without credentials, or any client while `security.authorization` is `off`.
     Anonymous,
     /// Any caller on the internal listener, which is assumed to be another broker.
     Broker,
+    /// An authenticated client, with the name that follows `User:` in its principal.
+    User(String),
 }
 
 /// The operation that a caller requests.
@@ -61,6 +77,28 @@ pub enum Operation {
     Delete,
     /// Modify a resource.
     Alter,
+    /// Read configs or quotas.
+    DescribeConfigs,
+    /// Change configs or quotas.
+    AlterConfigs,
+}
+
+impl Operation {
+    /// The name that ACLs have for this operation on `resource`.
+    #[must_use]
+    pub fn in_acls(self, resource: Resource<'_>) -> AclOperation {
+        match self {
+            Self::Write if resource == Resource::Cluster => AclOperation::IdempotentWrite,
+            Self::Write => AclOperation::Write,
+            Self::Read => AclOperation::Read,
+            Self::Describe => AclOperation::Describe,
+            Self::Create => AclOperation::Create,
+            Self::Delete => AclOperation::Delete,
+            Self::Alter => AclOperation::Alter,
+            Self::DescribeConfigs => AclOperation::DescribeConfigs,
+            Self::AlterConfigs => AclOperation::AlterConfigs,
+        }
+    }
 }
 
 /// The resource that an operation applies to.

@@ -9,27 +9,28 @@ use tidelog_proto::v1::Error;
 use tidelog_raft::{Node, RaftServer};
 use tidelog_types::ErrorCode;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
 use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
 use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
-use crate::config::{Config, KafkaConfig, Settings, TlsConfig};
+use crate::config::{Config, KafkaConfig, Settings};
 use crate::coordinator::{Lags, Sessions};
 use crate::environment::Environment;
 use crate::limits;
 use crate::limits::budget::Budget;
 use crate::metrics::counters::Counters;
+use crate::security::{Security, audit};
 use crate::{GaugeGuard, KafkaCounters, Tls, metrics};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 #[derive(Debug)]
 pub struct Core {
-    pub(crate) config: Config,
-    pub(crate) kafka: KafkaConfig,
+    pub(crate) config: Settings,
     pub(crate) env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
-    pub(crate) tls_config: TlsConfig,
+    pub(crate) security: Security,
     pub(crate) tls: Tls,
     pub(crate) handshake: Arc<Handshake>,
     /// The Raft service for other brokers. It serves only the handshake until this broker's Raft
@@ -80,7 +81,7 @@ pub(crate) enum Phase {
 
 impl Core {
     pub(crate) fn new(
-        Settings { config, kafka, tls: tls_config }: Settings,
+        config: Settings,
         env: Environment,
         identity: Option<Identity>,
         authorizer: Arc<dyn Authorizer>,
@@ -92,10 +93,9 @@ impl Core {
         let validations_max = limits::validations_max(&config);
         Arc::new(Self {
             config,
-            kafka,
             env,
             authorizer,
-            tls_config,
+            security: Security::default(),
             tls,
             raft: watch::Sender::new(RaftServer::unformed(Arc::clone(&handshake) as _)),
             handshake,
@@ -143,7 +143,9 @@ impl Core {
         }
         match self.cluster() {
             Err(error) => Some(error.message),
-            Ok(cluster) => cluster.not_ready(),
+            Ok(cluster) => {
+                cluster.not_ready().or_else(|| Some(self.security_tables().err()?.message))
+            }
         }
     }
 
@@ -177,12 +179,12 @@ impl Core {
 
     /// The effective configuration.
     pub const fn config(&self) -> &Config {
-        &self.config
+        &self.config.config
     }
 
     /// The effective configuration of the Kafka listener.
     pub const fn kafka_config(&self) -> &KafkaConfig {
-        &self.kafka
+        &self.config.kafka
     }
 
     /// The counters of the Kafka listener.
@@ -217,12 +219,14 @@ impl Core {
     /// Reports the broker as not ready, transfers leadership within `timeout`, and stops Raft.
     /// If the broker is still starting, Raft keeps running until [`Core::abandon`].
     #[inline(never)]
-    pub fn shut_down(&self, timeout: Duration) -> BoxFuture<'static, ()> {
+    pub fn shut_down(self: &Arc<Self>, timeout: Duration) -> BoxFuture<'static, ()> {
         self.stop_requested.store(true, Ordering::Relaxed);
-        let cluster = self.running();
+        let (core, cluster) = (Arc::clone(self), self.running());
         Box::pin(async move {
             if let Some(cluster) = cluster {
-                cluster.node.shutdown(timeout).await;
+                let began = Instant::now();
+                audit::flush(&core, timeout / 4).await;
+                cluster.node.shutdown(timeout.saturating_sub(began.elapsed())).await;
             }
         })
     }

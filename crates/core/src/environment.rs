@@ -86,6 +86,11 @@ impl Environment {
         tidelog_raft::run_blocking(&*self.node.executor, work).await
     }
 
+    /// `count` bytes from `entropy`.
+    pub(crate) fn random_bytes(&self, count: usize) -> Vec<u8> {
+        std::iter::repeat_with(&*self.node.entropy).flat_map(u64::to_be_bytes).take(count).collect()
+    }
+
     /// A random UUID. It comes from `entropy`, so that simulations are repeatable.
     pub(crate) fn random_uuid(&self) -> Uuid {
         let draw = || u128::from((self.node.entropy)());

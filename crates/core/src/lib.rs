@@ -16,8 +16,9 @@
 //!
 //! # Requests
 //!
-//! A front end opens a [`Session`] for its caller, which is the only way to reach any of these. The
-//! session asks the [`auth::Authorizer`], applies the limits, and finds the responsible Raft group.
+//! A front end gets a [`Session`] for its caller from an [`Authenticator`]. The session is the only
+//! way to reach any of these. It checks the ACLs, applies the limits and quotas, and finds the
+//! responsible Raft group.
 //!
 //! - **Writes** go through an [`Appender`]. It reserves memory, validates the batch and queues it
 //!   on the partition's leader. The ack follows when a majority has the batch on disk.
@@ -35,6 +36,7 @@
 //! | Module | Holds |
 //! |---|---|
 //! | `session`, [`auth`] | the entry point, and authorization |
+//! | `security` | authentication, ACLs, quotas and the audit log |
 //! | `api` | the calls of a session |
 //! | `tls` | the certificates of the listeners, and of connections to other brokers |
 //! | `peer` | calls between brokers; the only module that uses gRPC |
@@ -71,6 +73,7 @@ mod metrics;
 mod network;
 mod peer;
 mod replicas;
+mod security;
 mod session;
 mod tls;
 
@@ -80,6 +83,7 @@ pub use api::groups::kafka as kafka_groups;
 pub use api::lookup::{Found, Lookup};
 pub use api::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef};
 pub use api::produce::{Ack, Appender};
+pub use api::security::PasswordChange;
 pub use api::{PartitionRef, exhausted, invalid, size, time};
 pub use bootstrap::DataDir;
 pub use bootstrap::error::{RunError, StartError};
@@ -95,6 +99,7 @@ pub use metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
 pub use metrics::counters::GaugeGuard;
 pub use metrics::kafka::KafkaCounters;
 pub use network::{BoundNetwork, Endpoint, Listener, ListenerName, Network, TcpNetwork};
+pub use security::{Authenticator, ScramExchange, Transport};
 pub use session::Session;
 pub use tidelog_proto::v1::Error;
 pub use tidelog_raft::BoxedIo;

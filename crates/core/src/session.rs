@@ -1,77 +1,233 @@
 //! The only way for a protocol front end to reach topics, consumer groups and the cluster.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use tidelog_types::ErrorCode;
+use tidelog_state::metadata::AclTable;
+use tidelog_types::{AUDIT_TOPIC, ErrorCode};
 use tracing::debug;
 
 use crate::auth::{Caller, Operation, Principal, Resource};
+use crate::config::AuthorizationMode;
 use crate::network::Endpoint;
+use crate::security::Transport;
+use crate::security::audit::{Event, EventKind};
+use crate::security::login::Login;
+use crate::security::policy::{Action, Decision, Subject, decide};
 use crate::{Core, Error};
 
 /// One caller's access to the broker. Every method authorizes the caller first. Cloning is cheap.
+///
+/// An [`Authenticator`](crate::Authenticator) opens the sessions of clients.
 #[derive(Clone, Debug)]
 pub struct Session {
     pub(crate) core: Arc<Core>,
+    pub(crate) login: Arc<Login>,
     caller: Arc<Caller>,
+    origin: Origin,
+}
+
+/// Where a session's calls come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    /// A client. `is_private` says whether its connection may carry secrets.
+    Client { is_private: bool },
+    /// Another broker, which has authorized the call if a client made it.
+    Peer,
+    /// A task of this broker.
+    Local,
+}
+
+/// The result of checking a permission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Allowed,
+    /// Allowed only because the mode is `warn`.
+    Tolerated,
+    Denied,
 }
 
 impl Core {
-    /// Opens a session for a client of `listener`. Callers on the internal listener are brokers,
-    /// and all others are anonymous.
+    /// Opens a session for a caller on the internal listener, which is trusted.
     #[must_use]
-    pub fn session(self: &Arc<Self>, listener: Endpoint, client_id: &str) -> Session {
-        let principal = match listener {
-            Endpoint::Internal => Principal::Broker,
-            Endpoint::Client | Endpoint::Http | Endpoint::Kafka => Principal::Anonymous,
-        };
-        let caller = Arc::new(Caller { principal, listener, client_id: client_id.to_owned() });
-        Session { core: Arc::clone(self), caller }
+    pub fn peer_session(self: &Arc<Self>) -> Session {
+        let caller = Arc::new(Caller::new(Principal::Broker, Endpoint::Internal));
+        Session {
+            core: Arc::clone(self),
+            login: Arc::new(Login::anonymous()),
+            caller,
+            origin: Origin::Peer,
+        }
+    }
+
+    /// Opens a session for a task of this broker. Unlike a peer's calls, its calls are forwarded.
+    pub(crate) fn own_session(self: &Arc<Self>) -> Session {
+        Session { origin: Origin::Local, ..self.peer_session() }
     }
 }
 
 impl Session {
+    pub(crate) fn for_client(
+        core: &Arc<Core>,
+        listener: Endpoint,
+        transport: &Transport,
+        login: Arc<Login>,
+        client_id: &str,
+    ) -> Self {
+        let principal = match login.is_anonymous() {
+            true => Principal::Anonymous,
+            false => Principal::User(login.user().to_owned()),
+        };
+        let (client_id, host, groups) =
+            (client_id.to_owned(), transport.host, Arc::clone(&login.groups));
+        let caller = Arc::new(Caller { principal, listener, client_id, host, groups });
+        let origin = Origin::Client { is_private: transport.is_private() };
+        Self { core: Arc::clone(core), login, caller, origin }
+    }
+
+    /// The caller.
+    #[must_use]
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// A session for the same caller under another client id.
+    #[must_use]
+    pub fn with_client_id(&self, client_id: &str) -> Self {
+        let caller = Caller { client_id: client_id.to_owned(), ..Caller::clone(&self.caller) };
+        Self { caller: Arc::new(caller), ..self.clone() }
+    }
+
     /// Completes once the broker stops, when streams should end.
     pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         self.core.stopped()
     }
 
-    /// Whether the caller may perform `operation` on `resource`.
-    ///
-    /// This is the only place that asks the authorizer. Brokers are trusted, because a forwarded call was
-    /// authorized where it entered.
+    /// Whether the caller may perform `operation` on `resource`. This leaves no audit event, so use
+    /// it to filter a listing.
     #[must_use]
     pub fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.caller.principal == Principal::Broker
-            || self.core.authorizer.allows(&self.caller, operation, resource)
+        self.verdict(operation, resource) != Verdict::Denied
     }
 
-    /// Rejects the call unless the caller may perform `operation` on `resource`.
+    /// Rejects the call unless the caller's credential is still valid, and the caller may perform
+    /// `operation` on `resource`.
     pub(crate) fn authorize(
         &self,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), Error> {
-        if self.is_allowed(operation, resource) {
+        self.check_login()?;
+        self.conclude(self.verdict(operation, resource), operation, resource)
+    }
+
+    /// Like [`Session::authorize`] for the cluster, but mode `warn` tolerates nothing. Otherwise any
+    /// client could give itself a permission before the ACLs are enforced.
+    pub(crate) fn authorize_strictly(&self, operation: Operation) -> Result<(), Error> {
+        self.check_login()?;
+        let verdict = match self.verdict(operation, Resource::Cluster) {
+            Verdict::Tolerated => {
+                // Before the ACLs are loaded, the caller must retry.
+                self.core.security_tables()?;
+                Verdict::Denied
+            }
+            verdict => verdict,
+        };
+        self.conclude(verdict, operation, Resource::Cluster)
+    }
+
+    /// Fails if the caller's credential has expired or was revoked.
+    pub(crate) fn check_login(&self) -> Result<(), Error> {
+        if self.login.is_anonymous() {
             return Ok(());
         }
-        // Names come from the client, so limit their length and escape them.
-        let quote = |name: &str| format!("{:?}", format!("{name:.255}"));
-        let (code, resource) = match resource {
-            Resource::Cluster => (ErrorCode::ClusterAuthorizationFailed, "the cluster".to_owned()),
-            Resource::Topic(name) => {
-                (ErrorCode::TopicAuthorizationFailed, format!("topic {}", quote(name)))
+        self.login.check(&self.core, self.core.security.tables.borrow().as_deref())
+    }
+
+    /// The one authorization point: it alone asks the ACLs and the installed authorizer, and both
+    /// must agree. Brokers are trusted, because a forwarded call was authorized where it entered.
+    fn verdict(&self, operation: Operation, resource: Resource<'_>) -> Verdict {
+        if self.is_broker() {
+            return Verdict::Allowed;
+        }
+        if !self.core.authorizer.allows(&self.caller, operation, resource) {
+            return Verdict::Denied;
+        }
+        let mode = self.core.authorization();
+        if mode == AuthorizationMode::Off {
+            return Verdict::Allowed;
+        }
+        let (tables, no_acls) = (self.core.security.tables.borrow(), AclTable::default());
+        let acls = tables.as_ref().map_or(&no_acls, |tables| tables.acls());
+        match decide(acls, self.subject(), Action::new(operation, resource)) {
+            decision if decision.is_allowed() && !self.lacks_credentials() => Verdict::Allowed,
+            Decision::AuditTopic => Verdict::Denied,
+            _ if mode == AuthorizationMode::Warn => Verdict::Tolerated,
+            _ => Verdict::Denied,
+        }
+    }
+
+    /// Records a verdict, and returns the error for a denial.
+    fn conclude(
+        &self,
+        verdict: Verdict,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Error> {
+        let (core, action) = (&*self.core, Action::new(operation, resource));
+        let event = |kind| Event::by(self, kind, action.operation.name(), action.resource());
+        match verdict {
+            Verdict::Allowed
+                if self.is_broker() || core.authorization() == AuthorizationMode::Off => {}
+            Verdict::Allowed => {
+                let access = (&self.login.principal, action);
+                core.security.audit.record_access(core, access, || event(EventKind::Access));
             }
-            Resource::Group(id) => {
-                (ErrorCode::GroupAuthorizationFailed, format!("group {}", quote(id)))
+            // Before the ACLs are loaded, it is unknown what they would deny.
+            Verdict::Tolerated if core.security.tables.borrow().is_none() => {}
+            Verdict::Tolerated => {
+                core.security.would_deny.add(1);
+                core.security
+                    .denials
+                    .record(self.subject(), Some(action).filter(|_| !self.lacks_credentials()));
+                core.security.audit.record_repeated(core, event(EventKind::WouldDeny));
             }
+            Verdict::Denied => {
+                core.security.denied.add(1);
+                core.security.audit.record_repeated(core, event(EventKind::Denied));
+                return Err(self.denied(action, resource));
+            }
+        }
+        Ok(())
+    }
+
+    fn denied(&self, action: Action<'_>, resource: Resource<'_>) -> Error {
+        let code = match resource {
+            Resource::Cluster => ErrorCode::ClusterAuthorizationFailed,
+            Resource::Topic(_) => ErrorCode::TopicAuthorizationFailed,
+            Resource::Group(_) => ErrorCode::GroupAuthorizationFailed,
         };
-        let Caller { principal, client_id, .. } = &*self.caller;
-        debug!(?principal, client_id, ?operation, resource, "authorization denied");
-        Err(Error::new(
-            code,
-            format!("not authorized: {operation:?} permission on {resource} is required"),
-        ))
+        let (principal, client_id) = (&self.login.principal, &self.caller.client_id);
+        debug!(principal, client_id, %action, "authorization denied");
+        let message = match decide(&AclTable::default(), self.subject(), action) {
+            Decision::AuditTopic => {
+                format!("not authorized: clients cannot change the topic {AUDIT_TOPIC}")
+            }
+            _ => format!("not authorized: {principal} needs {action}"),
+        };
+        Error::new(code, message)
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        let Login { principal, groups, is_admin, .. } = &*self.login;
+        Subject { principal, groups, host: self.caller.host, is_admin: *is_admin }
+    }
+
+    /// Whether mode `enforce` would not admit the caller at all.
+    fn lacks_credentials(&self) -> bool {
+        let admits =
+            self.core.config.security.anonymous_clients && self.listener() != Endpoint::Http;
+        self.login.is_anonymous() && !admits
     }
 
     /// Whether a listing may show `resource` to the caller.
@@ -81,11 +237,24 @@ impl Session {
 
     /// Whether a call may be forwarded. A call from another broker is never forwarded again.
     pub(crate) fn may_forward(&self) -> bool {
-        self.caller.principal != Principal::Broker
+        self.origin != Origin::Peer
+    }
+
+    pub(crate) fn is_broker(&self) -> bool {
+        matches!(self.origin, Origin::Peer | Origin::Local)
+    }
+
+    /// Whether the caller's connection may carry a password or a token.
+    pub(crate) fn is_private(&self) -> bool {
+        self.origin == Origin::Client { is_private: true }
     }
 
     pub(crate) fn listener(&self) -> Endpoint {
         self.caller.listener
+    }
+
+    pub(crate) fn host(&self) -> Option<IpAddr> {
+        self.caller.host
     }
 
     /// Completes the leader hint of an error with the leader's address on the caller's listener.

@@ -7,12 +7,13 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1;
 
 use super::{groups, offsets, produce, records};
+use crate::security::audit::requests::Audited;
 use crate::{Error, GaugeGuard, Session, limits};
 
 // Defines one `Session` method per call. The methods return boxed futures, so that their code is
 // compiled once in this crate and not again in each protocol front end.
 macro_rules! calls {
-    ($($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident
+    ($run:ident; $($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident
         = $handler:path $(, $class:ident)?;)*) => {
         impl Session {$(
             $(#[$doc])*
@@ -20,7 +21,8 @@ macro_rules! calls {
             pub fn $name(&self, request: v1::$request) -> Response<'_, v1::$response> {
                 Box::pin(async move {
                     $(let _permit = self.admit(Class::$class)?;)?
-                    $handler(self, request).await.map_err(|error| self.locate(error))
+                    let result = $run(self, request, |request| $handler(self, request)).await;
+                    result.map_err(|error| self.locate(error))
                 })
             }
         )*}
@@ -30,6 +32,7 @@ macro_rules! calls {
 type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 calls! {
+    run;
     /// Describes the cluster and its brokers.
     describe_cluster(DescribeClusterRequest) -> DescribeClusterResponse
         = Self::handle_describe_cluster;
@@ -54,12 +57,36 @@ calls! {
     commit_offsets(CommitOffsetsRequest) -> CommitOffsetsResponse = groups::to_coordinator, Group;
     /// Returns committed offsets.
     fetch_offsets(FetchOffsetsRequest) -> FetchOffsetsResponse = groups::to_coordinator, Group;
+    /// Describes a consumer group.
+    describe_group(DescribeGroupRequest) -> DescribeGroupResponse = groups::to_coordinator, Group;
+    /// Returns the cluster-wide topic defaults.
+    describe_topic_defaults(DescribeTopicDefaultsRequest) -> DescribeTopicDefaultsResponse
+        = Self::handle_describe_topic_defaults, Admin;
+    /// Reports the cluster's health.
+    cluster_health(ClusterHealthRequest) -> ClusterHealthResponse
+        = Self::handle_cluster_health, Admin;
+    /// Describes the Raft groups of partitions.
+    describe_partition_raft(DescribePartitionRaftRequest) -> DescribePartitionRaftResponse
+        = Self::handle_describe_partition_raft, Admin;
+    /// Lists this broker's replicas.
+    describe_replicas(DescribeReplicasRequest) -> DescribeReplicasResponse
+        = Self::handle_describe_replicas, Admin;
+    /// Checks whether every Raft group keeps its quorum without a broker.
+    can_stop(CanStopRequest) -> CanStopResponse = Self::handle_can_stop, Admin;
+    /// Verifies the checksums of this broker's replica.
+    scrub_partition(ScrubPartitionRequest) -> ScrubPartitionResponse
+        = Self::handle_scrub_partition, Scrub;
+    /// Returns this broker's configuration.
+    describe_configuration(DescribeConfigurationRequest) -> DescribeConfigurationResponse
+        = Self::handle_describe_configuration;
+}
+
+calls! {
+    run_audited;
     /// Deletes committed offsets.
     delete_offsets(DeleteOffsetsRequest) -> DeleteOffsetsResponse = groups::to_coordinator, Group;
     /// Resets committed offsets.
     seek_group(SeekGroupRequest) -> SeekGroupResponse = groups::to_coordinator, Group;
-    /// Describes a consumer group.
-    describe_group(DescribeGroupRequest) -> DescribeGroupResponse = groups::to_coordinator, Group;
     /// Deletes a consumer group that has no members.
     delete_group(DeleteGroupRequest) -> DeleteGroupResponse = groups::to_coordinator, Group;
     /// Creates topics.
@@ -77,21 +104,12 @@ calls! {
     /// Changes a topic's replication factor.
     set_replication_factor(SetReplicationFactorRequest) -> SetReplicationFactorResponse
         = Self::handle_set_replication_factor, Admin;
-    /// Returns the cluster-wide topic defaults.
-    describe_topic_defaults(DescribeTopicDefaultsRequest) -> DescribeTopicDefaultsResponse
-        = Self::handle_describe_topic_defaults, Admin;
     /// Changes the cluster-wide topic defaults.
     alter_topic_defaults(AlterTopicDefaultsRequest) -> AlterTopicDefaultsResponse
         = Self::handle_alter_topic_defaults, Admin;
     /// Transfers the leadership of partitions.
     transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse
         = Self::handle_transfer_leader, Admin;
-    /// Reports the cluster's health.
-    cluster_health(ClusterHealthRequest) -> ClusterHealthResponse
-        = Self::handle_cluster_health, Admin;
-    /// Describes the Raft groups of partitions.
-    describe_partition_raft(DescribePartitionRaftRequest) -> DescribePartitionRaftResponse
-        = Self::handle_describe_partition_raft, Admin;
     /// Recovers Raft groups that have lost their quorum. This can lose data.
     unsafe_recover(UnsafeRecoverRequest) -> UnsafeRecoverResponse
         = Self::handle_unsafe_recover, Admin;
@@ -108,19 +126,64 @@ calls! {
     /// Raises the cluster's feature level.
     finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse
         = Self::handle_finalize_upgrade, Admin;
-    /// Lists this broker's replicas.
-    describe_replicas(DescribeReplicasRequest) -> DescribeReplicasResponse
-        = Self::handle_describe_replicas, Admin;
-    /// Checks whether every Raft group keeps its quorum without a broker.
-    can_stop(CanStopRequest) -> CanStopResponse = Self::handle_can_stop, Admin;
-    /// Verifies the checksums of this broker's replica.
-    scrub_partition(ScrubPartitionRequest) -> ScrubPartitionResponse
-        = Self::handle_scrub_partition, Scrub;
-    /// Returns this broker's configuration.
-    describe_configuration(DescribeConfigurationRequest) -> DescribeConfigurationResponse
-        = Self::handle_describe_configuration;
     /// Changes this broker's log filter.
     set_log_level(SetLogLevelRequest) -> SetLogLevelResponse = Self::handle_set_log_level;
+}
+
+// The calls that change the security tables audit each change themselves.
+calls! {
+    run;
+    /// Returns the caller's identity.
+    who_am_i(WhoAmIRequest) -> WhoAmIResponse = Self::handle_who_am_i;
+    /// Returns this broker's authorization mode, and what enforcing it would deny.
+    describe_security(DescribeSecurityRequest) -> DescribeSecurityResponse
+        = Self::handle_describe_security;
+    /// Creates a user.
+    create_user(CreateUserRequest) -> CreateUserResponse = Self::handle_create_user, Admin;
+    /// Replaces a user's password.
+    set_password(SetPasswordRequest) -> SetPasswordResponse = Self::handle_set_password, Admin;
+    /// Deletes a user with its tokens, ACLs and quotas.
+    delete_user(DeleteUserRequest) -> DeleteUserResponse = Self::handle_delete_user, Admin;
+    /// Lists the users.
+    list_users(ListUsersRequest) -> ListUsersResponse = Self::handle_list_users, Admin;
+    /// Creates an API token.
+    create_token(CreateTokenRequest) -> CreateTokenResponse = Self::handle_create_token, Admin;
+    /// Revokes an API token.
+    delete_token(DeleteTokenRequest) -> DeleteTokenResponse = Self::handle_delete_token, Admin;
+    /// Lists API tokens.
+    list_tokens(ListTokensRequest) -> ListTokensResponse = Self::handle_list_tokens, Admin;
+    /// Adds ACLs.
+    create_acls(CreateAclsRequest) -> CreateAclsResponse = Self::handle_create_acls, Admin;
+    /// Deletes ACLs.
+    delete_acls(DeleteAclsRequest) -> DeleteAclsResponse = Self::handle_delete_acls, Admin;
+    /// Lists ACLs.
+    list_acls(ListAclsRequest) -> ListAclsResponse = Self::handle_list_acls, Admin;
+    /// Explains whether a principal may do something.
+    check_acl(CheckAclRequest) -> CheckAclResponse = Self::handle_check_acl, Admin;
+    /// Sets or removes quotas.
+    set_quotas(SetQuotasRequest) -> SetQuotasResponse = Self::handle_set_quotas, Admin;
+    /// Lists the quotas.
+    list_quotas(ListQuotasRequest) -> ListQuotasResponse = Self::handle_list_quotas, Admin;
+}
+
+async fn run<R, T, F: Future<Output = Result<T, Error>>>(
+    _: &Session,
+    request: R,
+    handle: impl FnOnce(R) -> F,
+) -> Result<T, Error> {
+    handle(request).await
+}
+
+/// Handles an administrative request, and audits its changes.
+pub(super) async fn run_audited<R: Audited, F: Future<Output = Result<R::Response, Error>>>(
+    session: &Session,
+    request: R,
+    handle: impl FnOnce(R) -> F,
+) -> Result<R::Response, Error> {
+    let pending = session.begin_changes(request.changes());
+    let result = handle(request).await;
+    pending.finish(|index| result.as_ref().map_or_else(Some, |response| R::error(response, index)));
+    result
 }
 
 /// A class of calls that share a concurrency limit.

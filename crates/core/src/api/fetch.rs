@@ -7,6 +7,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_raft::{Leadership, Partition, Progress, ReadError, ReadPause, Role, Watermarks};
 use tidelog_types::batch::SharedBatch;
+use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -17,6 +18,8 @@ use super::{Class, PartitionRef, Session, invalid};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::replicas::hosted::Replica;
+use crate::security::quotas::RECHECK_INTERVAL;
+use crate::security::revocation::AccessWatch;
 use crate::{Error, GaugeGuard, Reservation};
 
 /// The number of bytes that one read may always take, even if the fetch memory budget is exhausted,
@@ -58,6 +61,7 @@ pub struct Reader {
     is_short_lived: bool,
     /// If the last read was throttled, the time at which reading is allowed again.
     held_until: Option<Instant>,
+    access: AccessWatch,
     _permit: Option<GaugeGuard>,
 }
 
@@ -183,6 +187,7 @@ impl Reader {
             pause: ReadPause::default(),
             is_short_lived: false,
             held_until: None,
+            access: session.watch_access(),
             _permit: None,
         }
     }
@@ -271,7 +276,7 @@ impl Reader {
         if offset < log_start {
             return Err(read_error(&ReadError::OutOfRange { offset, log_start, high_watermark }));
         }
-        self.held_until = self.throttled_until();
+        self.held_until = self.throttled_until().max(self.over_quota_until());
         if bytes_wanted == 0 || self.next >= self.view.readable || self.held_until.is_some() {
             return Ok(None);
         }
@@ -284,6 +289,7 @@ impl Reader {
         if (bytes < bytes_min && !is_full) || bytes > bytes_max {
             return Ok(None);
         }
+        self.session.charge(QuotaKey::FetchRate, bytes);
         self.advance(next, fetched.batches.len(), next.0.saturating_sub(offset.0), bytes);
         Ok(Some(fetched))
     }
@@ -299,6 +305,7 @@ impl Reader {
         biased;
         changed = self.leadership.changed() => changed,
         () = self.session.core.stopped() => Ok(()),
+        () = self.access.changed(&self.session) => Ok(()),
         changed = self.changes.changed() => changed,
         () = sleep_until(deadline) => Ok(()),
         };
@@ -315,6 +322,11 @@ impl Reader {
             sleep_until(until).await;
         }
         self.view = *self.changes.borrow();
+    }
+
+    fn over_quota_until(&self) -> Option<Instant> {
+        let delay = self.session.quota_delay(QuotaKey::FetchRate);
+        (!delay.is_zero()).then(|| Instant::now() + delay.min(RECHECK_INTERVAL))
     }
 
     fn throttled_until(&self) -> Option<Instant> {

@@ -15,6 +15,7 @@ mod offsets;
 mod position;
 pub(crate) mod produce;
 mod records;
+pub(crate) mod security;
 mod topics;
 
 use std::time::Duration;

@@ -31,6 +31,7 @@ use crate::core::{Core, Phase};
 use crate::network::Endpoint;
 use crate::peer::connections::Peers;
 use crate::replicas::{leaders, reassignment, reconcile, repair};
+use crate::security::{self, audit};
 
 /// The subdirectory of the data directory that holds the read-optimized copy of the metadata (see
 /// `cluster::view`).
@@ -51,6 +52,7 @@ impl Core {
                 // Reload from the start: an invalid certificate may be what keeps the broker from
                 // finding its cluster.
                 () = self.tls.keep_reloading(&self.env) => unreachable!("it reloads forever"),
+                () = self.security.oidc.keep_refreshing(&self) => unreachable!("it refreshes forever"),
             }
         })
     }
@@ -80,18 +82,18 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     let software = core.env.software.clone();
     let advertised = Advertised { listeners: advertised, software };
     if !core.config.seeds.is_empty() {
-        let (config, env) = (core.config.clone(), core.env.clone());
+        let (config, env) = (core.config().clone(), core.env.clone());
         let announced = join::announce(Arc::clone(&cluster), config, env, advertised.clone());
         tasks.spawn(announced);
     }
-    let (config, env) = (core.config.clone(), core.env.clone());
+    let (config, env) = (core.config().clone(), core.env.clone());
     tasks.spawn(handshake::catch_up(Arc::clone(&cluster), config, env, Arc::clone(&handshake)));
     tasks.spawn(fail_if_declared_lost(cluster.node.fenced_by_peer()));
     let node = cluster.node.clone();
     tasks.spawn(async move { Err(node.panicked().await) });
-    let restarted = Arc::clone(&cluster);
-    tasks.spawn(never_fails(async move { restarted.catch_up_after_start().await }));
-    tasks.spawn(never_fails(reconcile::follow(Arc::clone(&cluster), core.config.clone())));
+    tasks.spawn(never_fails(security::follow(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(audit::write(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(reconcile::follow(Arc::clone(&cluster), core.config().clone())));
     tasks.spawn(never_fails(repair::quarantine_corrupt(Arc::clone(&cluster))));
     tasks.spawn(never_fails(leaders::report(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(leaders::balance(Arc::clone(&core), Arc::clone(&cluster))));
@@ -99,10 +101,10 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(reassignment::follow(Arc::clone(&cluster))));
     tasks.spawn(never_fails(connectivity::log_changes(Arc::clone(&cluster))));
     tasks.spawn(never_fails(voters::follow(Arc::clone(&cluster))));
-    tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config.clone())));
+    tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config().clone())));
     tasks.spawn(never_fails(coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));
-    let (config, env) = (core.config.clone(), core.env.clone());
+    let (config, env) = (core.config().clone(), core.env.clone());
     tasks.spawn(registry::follow(cluster, config, env, identity, advertised, handshake));
     while let Some(ended) = tasks.join_next().await {
         match ended {

@@ -95,7 +95,7 @@ impl Cluster {
     }
 
     /// Waits until the entry at `index` is applied. Returns `false` if the replica has stopped.
-    async fn applied(&self, index: LogIndex) -> bool {
+    pub(crate) async fn applied(&self, index: LogIndex) -> bool {
         // Wait on Raft's applied index, not on the index stored in the in-memory metadata. A no-op
         // entry does not update that metadata, so its index may not reach `index` until the next
         // real change.

@@ -7,6 +7,7 @@ pub(super) fn check(config: &Settings) -> Result<(), ConfigError> {
     let problem = members(config)
         .or_else(|| listeners(config))
         .or_else(|| config.tls.problem())
+        .or_else(|| config.security_problem())
         .or_else(|| limits_of(config))
         .or_else(|| timings(config));
     problem

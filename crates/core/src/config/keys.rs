@@ -1,7 +1,7 @@
 //! The table of config keys, with the type, bounds and description of each.
 
 use super::values::{Value, within};
-use super::{ClientAuth, Settings, TlsMode};
+use super::{AuthorizationMode, CertificatePrincipal, ClientAuth, Settings, TlsMode, TokenHash};
 
 /// A config key.
 pub(super) struct Key {
@@ -11,6 +11,8 @@ pub(super) struct Key {
     pub(super) kind: &'static str,
     /// A syntax hint for the error when a value is rejected.
     pub(super) hint: Option<&'static str>,
+    /// Whether an error must not quote a rejected value.
+    pub(super) is_sensitive: bool,
     /// The inclusive minimum and maximum, if any.
     pub(super) bounds: Option<(&'static str, &'static str)>,
     /// Whether the key must be set.
@@ -52,6 +54,7 @@ macro_rules! keys {
             name: $name,
             kind: <$type as Value>::TYPE,
             hint: <$type as Value>::HINT,
+            is_sensitive: <$type as Value>::IS_SENSITIVE,
             bounds: bounds!($($least, $most)?),
             required: required!($($required)?),
             text: $text,
@@ -152,6 +155,32 @@ keys! {
     "Like `listener.client.tls.client_ca`, for the Kafka listener."
     "listener.kafka.tls.client_auth": ClientAuth = tls.kafka.client_auth;
     "Like `listener.client.tls.client_auth`, for the Kafka listener."
+    "security.authorization": AuthorizationMode = security.authorization;
+    "With `off`, every client is anonymous and may do everything. With `enforce`, clients must authenticate and may do only what an [ACL](access-control.md) allows. `warn` is the step between: it checks the credentials that clients present, and records what `enforce` would deny."
+    "security.admin_token_sha256": Vec<TokenHash> = security.admin_token_sha256;
+    "The SHA-256 hashes of the tokens that authenticate as `User:admin`, who may do everything. These tokens work before the cluster has formed and without a metadata quorum. List two to replace one without downtime."
+    "security.admins": Vec<String> = security.admins;
+    "Further principals to which ACLs and quotas don't apply, such as `User:CN=ops` or `Group:oidc:sre`. Use the same list on all brokers."
+    "security.anonymous_clients": bool = security.anonymous_clients;
+    "Whether `enforce` admits gRPC and Kafka clients without credentials, as `User:ANONYMOUS`. They get what the ACLs allow that principal and `User:*`."
+    "security.anonymous_metrics": bool = security.anonymous_metrics;
+    "Whether `/metrics` needs no credentials. Otherwise it needs `Describe` on the cluster, because metrics name topics and groups."
+    "security.certificate_principal": CertificatePrincipal = security.certificate_principal;
+    "What names the user of a client certificate: the whole subject, as in `User:CN=billing,O=Shop`, or its common name, as in `User:billing`. With `common_name`, the CA can issue a certificate for any user except `admin`."
+    "security.insecure": bool = security.insecure;
+    "Accepts listeners that are reachable from other machines without `tls.mode = require` and `enforce`. Without this key, such a client or internal listener causes a warning, and such a Kafka listener keeps the broker from starting."
+    "security.oidc.issuer": Option<String> = security.oidc.issuer;
+    "The `iss` claim of the JWTs that the broker accepts. Without it, the broker accepts none."
+    "security.oidc.audience": Option<String> = security.oidc.audience;
+    "A value that the `aud` claim must contain. Choose one that only Tidelog uses, or tokens for other services work here too."
+    "security.oidc.jwks": Option<String> = security.oidc.jwks;
+    "The `https` address or the path of the provider's public keys, a JSON Web Key Set. An address is read every 5 minutes, and at most once a minute for a token with an unknown key. A file is read every 10 s."
+    "security.oidc.jwks_ca": Option<PathBuf> = security.oidc.jwks_ca;
+    "A PEM file with the CAs that sign the certificate of `security.oidc.jwks`. By default, the broker trusts the operating system's CAs."
+    "security.oidc.user_claim": String = security.oidc.user_claim;
+    "The claim that names the user. The principal is `User:oidc:` followed by its value. Don't choose a claim that users can edit."
+    "security.oidc.groups_claim": Option<String> = security.oidc.groups_claim;
+    "The claim that lists the user's groups, such as `groups` or `realm_access.roles`. Each adds the principal `Group:oidc:` followed by its name."
     "limits.in_flight_bytes": ByteSize = limits.in_flight_bytes in "1MiB" to "64GiB";
     "The memory for produced batches that are waiting for an ack, across all partitions. When it is full, producers are told to back off. A higher value uses more memory."
     "limits.in_flight_bytes_per_partition": ByteSize = limits.in_flight_bytes_per_partition in "1MiB" to "64GiB";

@@ -164,6 +164,7 @@ fn as_text(value: &toml::Value) -> Option<String> {
 
 fn not_allowed(key: &Key, value: &str) -> String {
     let hint = key.hint.map(|hint| format!("; use {hint}")).unwrap_or_default();
+    let value = if key.is_sensitive { "***" } else { value };
     format!("{} = {value} is not allowed: expected {}{hint}", key.name, key.allowed())
 }
 

@@ -9,6 +9,7 @@ mod check;
 mod keys;
 mod load;
 mod reference;
+mod security;
 mod settings;
 mod text;
 mod tls;
@@ -26,15 +27,17 @@ use crate::network::ListenerName;
 
 pub use load::ConfigError;
 pub use reference::reference;
+pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
 pub use settings::{KafkaConfig, Settings};
 pub use text::{TextReader, expand_home, read_text, read_text_from};
+pub use tidelog_auth::token::TokenHash;
 pub use tls::{ClientAuth, ListenerTls, TlsConfig, TlsMode};
 pub use units::{DURATION_UNITS, SIZE_UNITS, UnitError, parse_duration, parse_size};
 pub use values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span};
 pub use variables::{UnknownVariable, unknown_variables};
 
 /// A broker's configuration. `docs/config.md` describes each key in detail. [`Settings`] adds the
-/// Kafka listener and TLS.
+/// Kafka listener, TLS and access control.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Config {
     /// The broker's id, unique in the cluster. If a joining broker has none, the cluster assigns

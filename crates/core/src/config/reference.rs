@@ -81,6 +81,13 @@ mod tests {
         for listener in [&mut tls.client, &mut tls.http, &mut tls.kafka] {
             listener.client_auth = crate::config::ClientAuth::Required;
         }
+        config.security.admin_token_sha256 = vec![crate::config::TokenHash::of("t")];
+        config.security.admins = vec!["User:a".to_owned()];
+        let oidc = &mut config.security.oidc;
+        for text in [&mut oidc.issuer, &mut oidc.audience, &mut oidc.jwks, &mut oidc.groups_claim] {
+            *text = Some("t".to_owned());
+        }
+        oidc.jwks_ca = Some("f".into());
         let mut fields = Vec::new();
         flatten("", &config.print().parse().unwrap(), &mut fields);
         fields.sort();

@@ -1,13 +1,16 @@
 //! A broker's whole configuration: [`Config`], and the sections that later releases added.
 
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
 use serde::Serialize;
 
 use super::{
-    Config, ConfigError, HostPort, ListenerConfig, ListenerTls, Span, TlsConfig, check, load,
+    Config, ConfigError, HostPort, ListenerConfig, ListenerTls, SecurityConfig, Span, TlsConfig,
+    check, load,
 };
+use crate::network::Endpoint;
 
 /// Every key of `docs/config.md`. It dereferences to [`Config`].
 ///
@@ -16,12 +19,14 @@ use super::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {
-    /// All keys other than the Kafka and TLS keys.
+    /// All keys other than the Kafka, TLS and security keys.
     pub config: Config,
     /// The keys in `listener.kafka` and `kafka`.
     pub kafka: KafkaConfig,
     /// The keys in the `tls` section of each listener.
     pub tls: TlsConfig,
+    /// The keys in `security`.
+    pub security: SecurityConfig,
 }
 
 /// The Kafka listener, and the defaults for its clients.
@@ -85,8 +90,8 @@ impl Settings {
         check::check(self)
     }
 
-    /// Formats the effective configuration as a file that [`Settings::load`] accepts. The Kafka and
-    /// TLS sections are left out if none of their keys is set.
+    /// Formats the effective configuration as a file that [`Settings::load`] accepts. The Kafka, TLS
+    /// and security sections are left out if none of their keys is set.
     #[must_use]
     pub fn print(&self) -> String {
         fn section(name: &str, value: &impl Serialize) -> String {
@@ -103,7 +108,18 @@ impl Settings {
         if self.kafka != KafkaConfig::default() {
             text += &section("kafka", &self.kafka);
         }
+        if self.security != SecurityConfig::default() {
+            let table = BTreeMap::from([("security", &self.security)]);
+            text += "\n";
+            text += &toml::to_string(&table).expect("every value can be serialized as TOML");
+        }
         text
+    }
+
+    /// The TLS settings of each listener that is turned on.
+    pub(crate) fn tls_of_listeners(&self) -> impl Iterator<Item = (Endpoint, &ListenerTls)> {
+        let is_on = |name: Endpoint| name != Endpoint::Kafka || self.kafka.bind.is_some();
+        self.tls.listeners().into_iter().filter(move |(name, _)| is_on(*name))
     }
 }
 

@@ -18,6 +18,8 @@ pub(super) trait Value: Sized {
 
     /// A syntax hint for the error when a value is rejected.
     const HINT: Option<&'static str> = None;
+    /// Whether an error must not quote a rejected value, because it may be a secret.
+    const IS_SENSITIVE: bool = false;
 
     /// Parses a value. Returns `None` if the text is malformed.
     fn read(text: &str) -> Option<Self>;
@@ -304,7 +306,7 @@ macro_rules! words {
     ($(#[$doc:meta])* $name:ident: $type:literal { $($(#[$word_doc:meta])* $variant:ident = $word:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-        #[serde(rename_all = "lowercase")]
+        #[serde(rename_all = "snake_case")]
         pub enum $name {
             $($(#[$word_doc])* $variant,)*
         }

@@ -7,7 +7,20 @@ use super::keys::{KEYS, Key};
 const PREFIX: &str = "TIDELOG_";
 
 /// The variables that the CLI reads, without the prefix.
-const CLI: [&str; 7] = ["BOOTSTRAP", "CONFIG", "CONTEXT", "TLS", "TLS_CA", "TLS_CERT", "TLS_KEY"];
+const CLI: [&str; 12] = [
+    "BOOTSTRAP",
+    "CONFIG",
+    "CONTEXT",
+    "PASSWORD",
+    "PASSWORD_FILE",
+    "TLS",
+    "TLS_CA",
+    "TLS_CERT",
+    "TLS_KEY",
+    "TOKEN",
+    "TOKEN_FILE",
+    "USER",
+];
 
 /// The variables of our build, tests and deploy scripts, without the prefix.
 const TOOLING: [&str; 11] = [

@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::limits;
-use crate::network::Endpoint;
 
 /// The interval between measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
@@ -306,7 +305,7 @@ pub(super) async fn list(
     let count = items.len();
     let request = ListOffsetsRequest { items, unconfirmed: true };
     let response = if leader == cluster.me {
-        let session = core.session(Endpoint::Internal, "");
+        let session = core.peer_session();
         let listed = timeout(REQUEST_TIMEOUT, session.list_offsets(request)).await;
         listed.ok().and_then(Result::ok)
     } else {

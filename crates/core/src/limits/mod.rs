@@ -260,6 +260,41 @@ pub const KAFKA_FETCH_BYTES_MAX: usize = 16 << 20;
 /// How long a Kafka connection may be idle, as in Kafka.
 pub const KAFKA_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The largest request of a Kafka client that must authenticate and has not done so yet.
+pub const UNAUTHENTICATED_BYTES_MAX: usize = 64 << 10;
+
+/// How long a Kafka client that must authenticate may take to do so.
+pub const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the answer to a failed login is delayed. A wrong password also holds up the next
+/// attempt from the same address for this long.
+pub const LOGIN_FAILURE_DELAY: Duration = Duration::from_millis(100);
+
+/// How long a password login waits for earlier ones from the same address.
+pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The most password logins that may wait on a broker.
+pub const LOGINS_MAX: usize = 1_024;
+
+/// The most password logins from one address that may wait on a broker.
+pub const LOGINS_PER_SOURCE_MAX: usize = 256;
+
+/// The allowed lengths of a password that is sent to a broker to be stored.
+pub const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 8..=1_024;
+
+/// The most ACLs, quotas or passwords that one call may change.
+pub const SECURITY_CHANGES_MAX: usize = 10_000;
+
+/// The most filters in a call that deletes ACLs.
+pub const ACL_FILTERS_MAX: usize = 1_000;
+
+/// The longest wait that a throttled client is told of at once, so that a raised quota soon takes
+/// effect.
+pub const QUOTA_DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// The most bytes of audit events that may wait to be written.
+pub const AUDIT_QUEUE_BYTES_MAX: usize = 8 << 20;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -73,6 +73,15 @@ families! {
         TLS_REJECTED: Counter "tidelog_tls_rejected_connections_total" ["listener"], "Connections whose TLS handshake failed, or that used plaintext although tls.mode is require.";
         TLS_PLAINTEXT: Gauge "tidelog_tls_plaintext_connections" ["listener"], "Open plaintext connections, which would be rejected if tls.mode were require.";
     }
+    "Access control" {
+        AUTHENTICATION_FAILURES: Counter "tidelog_authentication_failures_total" [], "Logins with missing or wrong credentials.";
+        AUTHORIZATION_DENIALS: Counter "tidelog_authorization_denials_total" [], "Requests and batches that were denied for lack of a permission.";
+        AUTHORIZATION_WARNINGS: Counter "tidelog_authorization_warnings_total" [], "Requests and batches that security.authorization = warn let through, and enforce would deny.";
+        QUOTA_EXCEEDED: Counter "tidelog_quota_exceeded_total" [], "Requests that left their user above a quota, and connections that a quota refused.";
+        AUDIT_EVENTS: Counter "tidelog_audit_events_total" [], "Audit events that this broker has written.";
+        AUDIT_EVENTS_LOST: Counter "tidelog_audit_events_lost_total" [], "Audit events that did not fit into the queue, and are only in the broker's log.";
+        OIDC_REFRESH_FAILED: Gauge "tidelog_oidc_refresh_failed" [], "1 while the OIDC provider's keys cannot be loaded. The broker keeps using the keys that it has.";
+    }
     "Consumer groups" {
         CONSUMER_GROUPS: Gauge "tidelog_consumer_groups" [], "Consumer groups that this broker coordinates, including those that get no metrics of their own because there are too many groups.";
         GROUP_MEMBERS: Gauge "tidelog_group_members" ["group"], "Members of the group.";

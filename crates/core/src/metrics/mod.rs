@@ -3,7 +3,7 @@
 //! - `catalogue`: every metric, with its kind, labels and help; `docs/metrics.md` is generated from
 //!   it.
 //! - `page`: the text format.
-//! - `broker`, `partitions`, `groups`, `tls`, `process`: collect the values.
+//! - `broker`, `partitions`, `groups`, `tls`, `security`, `process`: collect the values.
 //!
 //! Apart from those in `counters`, values are collected only when the page is scraped.
 
@@ -17,6 +17,7 @@ mod partitions;
 mod process;
 #[cfg(test)]
 mod reference;
+mod security;
 mod tls;
 
 use crate::core::Core;
@@ -30,6 +31,7 @@ pub(crate) async fn page(core: &Core) -> String {
     let mut page = Page::default();
     broker::show(&mut page, core);
     tls::show(&mut page, &core.tls);
+    security::show(&mut page, &core.security);
     if let Some(cluster) = core.running() {
         broker::show_node(&mut page, core, &cluster);
         partitions::show(&mut page, &cluster).await;

@@ -61,6 +61,7 @@ rpcs! {
     TransferLeaderRequest -> TransferLeaderResponse, "AdminService/TransferLeader";
     CanStopRequest -> CanStopResponse, "AdminService/CanStop", |_| true;
     CommandRequest -> CommandResponse, "ControllerService/Command";
+    AwaitMetadataRequest -> AwaitMetadataResponse, "PropagationService/AwaitMetadata";
 }
 
 /// Why a forwarded request has no response.

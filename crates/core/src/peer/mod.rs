@@ -1,18 +1,20 @@
 //! Calls between brokers. This is the only part of the crate that uses gRPC.
 //!
 //! A broker sends a request to another broker through `forward`, over the pooled `connections`. It
-//! serves two services that only brokers call: `RaftService` and `controller`. A forwarded client request
-//! arrives at the ordinary public service on the internal listener.
+//! serves three services that only brokers call: `RaftService`, `controller` and `propagation`. A
+//! forwarded client request arrives at the ordinary public service on the internal listener.
 
 mod admission;
 pub(crate) mod connections;
 pub(crate) mod controller;
 pub(crate) mod forward;
+pub(crate) mod propagation;
 
 use std::sync::Arc;
 
 use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::controller_service_server::ControllerServiceServer;
+use tidelog_proto::v1::propagation_service_server::PropagationServiceServer;
 use tidelog_proto::v1::raft_service_server::{RaftServiceServer, SERVICE_NAME};
 use tonic::body::Body;
 use tonic::codegen::http::Request;
@@ -57,6 +59,7 @@ impl Core {
             .into_axum_router()
             .route_service(EXCHANGE.path(), exchange)
             .route_service(&format!("/{SERVICE_NAME}/{{*method}}"), raft);
-        Routes::from(router).add_service(controller)
+        let propagation = PropagationServiceServer::new(propagation::Propagation(Arc::clone(self)));
+        Routes::from(router).add_service(controller).add_service(propagation)
     }
 }

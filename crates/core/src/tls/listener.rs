@@ -56,22 +56,21 @@ pub enum Negotiated {
 impl TlsListener {
     /// Reads the files of each listener that uses TLS, which blocks.
     pub fn read_all(settings: &Settings) -> impl Iterator<Item = Result<Self, StartError>> {
-        let is_on = |(name, tls): &(Endpoint, &ListenerTls)| {
-            tls.mode != TlsMode::Off && (*name != Endpoint::Kafka || settings.kafka.bind.is_some())
-        };
-        settings.tls.listeners().into_iter().filter(is_on).map(|(name, tls)| {
-            let acceptor = Acceptor::read(name, tls, settings.broker_id);
-            Ok(Self {
-                name,
-                mode: tls.mode,
-                acceptor: acceptor
-                    .map_err(|problem| StartError::Tls { endpoint: name, problem })?,
-                problem: Mutex::default(),
-                plaintext_connections: Arc::default(),
-                rejected_connections: Counter::default(),
-                warnings: Warnings::default(),
-            })
-        })
+        settings.tls_of_listeners().filter(|(_, tls)| tls.mode != TlsMode::Off).map(
+            |(name, tls)| {
+                let acceptor = Acceptor::read(name, tls, settings.broker_id);
+                Ok(Self {
+                    name,
+                    mode: tls.mode,
+                    acceptor: acceptor
+                        .map_err(|problem| StartError::Tls { endpoint: name, problem })?,
+                    problem: Mutex::default(),
+                    plaintext_connections: Arc::default(),
+                    rejected_connections: Counter::default(),
+                    warnings: Warnings::default(),
+                })
+            },
+        )
     }
 
     /// The listener's name.

@@ -8,11 +8,10 @@
 mod connector;
 mod listener;
 mod revocation;
-mod warnings;
+pub(crate) mod warnings;
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use tidelog_tls::{Certificate, RELOAD_INTERVAL};
 use tokio::time::sleep;
 use tracing::warn;
@@ -45,30 +44,27 @@ pub struct Tls {
 impl Tls {
     /// Reads the certificates, and sets up `env` to connect to other brokers as configured. If
     /// `settings` has no broker id, it gets the one in the broker's certificate.
-    #[inline(never)]
-    pub fn start<'a>(
-        settings: &'a mut Settings,
-        env: &'a mut Environment,
-    ) -> BoxFuture<'a, Result<Self, StartError>> {
-        Box::pin(async move {
-            // Nothing else runs yet, so it doesn't matter that this blocks.
-            let tls = Self::read(settings)?;
-            for listener in &tls.listeners {
-                if let Some(host) = listener.unnamed_host(settings) {
-                    let listener = listener.name().as_str();
-                    warn!(listener, host, "the certificate is not valid for the advertised host");
-                }
+    ///
+    /// # Errors
+    /// If a certificate or key is unusable.
+    pub fn start(settings: &mut Settings, env: &mut Environment) -> Result<Self, StartError> {
+        // Nothing else runs yet, so it doesn't matter that this blocks.
+        let tls = Self::read(settings)?;
+        for listener in &tls.listeners {
+            if let Some(host) = listener.unnamed_host(settings) {
+                let listener = listener.name().as_str();
+                warn!(listener, host, "the certificate is not valid for the advertised host");
             }
-            let Some(brokers) = tls.listeners.iter().find_map(|it| it.for_brokers()) else {
-                return Ok(tls);
-            };
-            settings.broker_id = Some(brokers.name().id().0);
-            if settings.tls.internal.mode != TlsMode::Accept {
-                let (plain, revocations) = (env.node.connector.clone(), tls.revocations.clone());
-                env.node.connector = Arc::new(TlsConnector::new(plain, brokers, revocations));
-            }
-            Ok(tls)
-        })
+        }
+        let Some(brokers) = tls.listeners.iter().find_map(|it| it.for_brokers()) else {
+            return Ok(tls);
+        };
+        settings.broker_id = Some(brokers.name().id().0);
+        if settings.tls.internal.mode != TlsMode::Accept {
+            let (plain, revocations) = (env.node.connector.clone(), tls.revocations.clone());
+            env.node.connector = Arc::new(TlsConnector::new(plain, brokers, revocations));
+        }
+        Ok(tls)
     }
 
     fn read(settings: &Settings) -> Result<Self, StartError> {

@@ -1,4 +1,4 @@
-//! Limits how often failed handshakes are logged.
+//! Limits how often failed handshakes and logins are logged.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -11,11 +11,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// When the last warning was logged.
 #[derive(Debug, Default)]
-pub(super) struct Warnings(Mutex<Option<Instant>>);
+pub(crate) struct Warnings(Mutex<Option<Instant>>);
 
 impl Warnings {
     /// Whether to log a warning now. If so, the next one is allowed after [`INTERVAL`].
-    pub(super) fn allow(&self) -> bool {
+    pub(crate) fn allow(&self) -> bool {
         let mut last = self.0.locked();
         let is_due = last.is_none_or(|last| last.elapsed() >= INTERVAL);
         if is_due {

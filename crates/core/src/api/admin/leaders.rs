@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Admin, Response};
 use crate::Error;
+use crate::api::calls::run_audited;
 use crate::api::cluster::partitions::describe_metadata_raft;
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
@@ -51,7 +52,7 @@ impl Admin {
         to: BrokerId,
     ) -> Response<'a, ()> {
         Box::pin(async move {
-            self.session.authorize(Operation::Alter, Resource::Topic(topic))?;
+            self.session.authorize(Operation::Alter, Resource::Cluster)?;
             self.remaining_ms()?;
             let cluster = self.session.core.cluster()?;
             let group = cluster.find(topic, partition, "")?;
@@ -86,8 +87,11 @@ impl Admin {
         let mut response = if leader == cluster.me {
             self.session.transfer_leader(request).await?
         } else {
-            let forwarded = cluster.forward(leader.broker, &request, ATTEMPT_TIMEOUT).await;
-            forwarded.map_err(|err| err.or_else(no_leader))?
+            let forward = async |request| {
+                let forwarded = cluster.forward(leader.broker, &request, ATTEMPT_TIMEOUT).await;
+                forwarded.map_err(|err| err.or_else(no_leader))
+            };
+            run_audited(&self.session, request, |request| forward(request)).await?
         };
         match response.results.pop().and_then(|result| result.result) {
             Some(Transferred::Leader(new)) if Some(new.broker_id) == to => Ok(new.leader_epoch),

@@ -13,6 +13,7 @@ use crate::Error;
 use crate::api::topics::{format_changes, propose_deletion};
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, unexpected};
+use crate::security::audit::changes::Change;
 
 /// Config names with their new values. `None` removes an override.
 pub type ConfigChanges = Vec<(String, Option<String>)>;
@@ -64,7 +65,9 @@ impl Admin {
             let configs = preview.scoped_configs(ConfigScope::Topic(id)).unwrap_or_default();
             drop(preview);
             if !self.validate_only {
-                outcome = cluster.propose(&command, self.deadline).await?;
+                let change = Change::topic("CreateTopic", name, format_overrides(&configs));
+                let proposal = self.session.propose_partitions(&cluster, &command, self.deadline);
+                outcome = self.session.audited([change], proposal).await?;
             }
             let Outcome::TopicCreated { partitions, replication_factor, .. } = outcome else {
                 return Err(unexpected(&outcome));
@@ -91,7 +94,7 @@ impl Admin {
             Placement::Automatic { partitions, replication_factor } => Command::CreateTopic {
                 topic,
                 name,
-                partitions: partitions.or(Some(self.session.core.kafka.default_partitions)),
+                partitions: partitions.or(Some(self.session.core.config.kafka.default_partitions)),
                 replication_factor,
                 configs,
                 rotation: self.rotation(),
@@ -119,7 +122,10 @@ impl Admin {
             let command = self.growth(&cluster, name, partitions, assignments)?;
             self.preview(&cluster, &command)?;
             if !self.validate_only {
-                cluster.propose(&command, self.deadline).await?;
+                let change =
+                    Change::topic("CreatePartitions", name, format!("partitions={partitions}"));
+                let proposal = self.session.propose_partitions(&cluster, &command, self.deadline);
+                self.session.audited([change], proposal).await?;
                 info!(topic = name, partitions, "added partitions to a topic");
             }
             Ok(())
@@ -190,7 +196,7 @@ impl Admin {
             self.session.authorize(Operation::Delete, Resource::Topic(name))?;
             let (cluster, _permit) = self.begin().await?;
             let id = find_topic(&cluster.machine(), name)?.id;
-            propose_deletion(&cluster, name, id, self.deadline).await?;
+            self.delete(&cluster, name, id).await?;
             Ok(id)
         })
     }
@@ -206,15 +212,21 @@ impl Admin {
             else {
                 return Err(Error::new(ErrorCode::UnknownTopicId, format!("no topic has id {id}")));
             };
-            // Replace the usual authorization error, which would reveal the topic's name.
-            self.session.authorize(Operation::Delete, Resource::Topic(&name)).map_err(|_| {
-                let message =
-                    format!("not authorized: Delete permission on topic {id} is required");
-                Error::new(ErrorCode::TopicAuthorizationFailed, message)
+            // Don't reveal the topic's name in the error.
+            self.session.authorize(Operation::Delete, Resource::Topic(&name)).map_err(|error| {
+                Error {
+                    message: format!("not authorized: deleting topic {id} needs Delete on it"),
+                    ..error
+                }
             })?;
-            propose_deletion(&cluster, &name, id, self.deadline).await?;
+            self.delete(&cluster, &name, id).await?;
             Ok(name)
         })
+    }
+
+    async fn delete(&self, cluster: &Cluster, name: &str, id: TopicId) -> Result<(), Error> {
+        let proposal = propose_deletion(cluster, name, id, self.deadline);
+        self.session.audited([Change::topic("DeleteTopic", name, "")], proposal).await
     }
 
     /// Changes the configs of a topic, or the cluster-wide defaults if `topic` is `None`. `edit`
@@ -228,7 +240,7 @@ impl Admin {
     ) -> Response<'a, ()> {
         Box::pin(async move {
             let resource = topic.map_or(Resource::Cluster, Resource::Topic);
-            self.session.authorize(Operation::Alter, resource)?;
+            self.session.authorize(Operation::AlterConfigs, resource)?;
             let (cluster, _permit) = self.begin().await?;
             let machine = cluster.machine();
             let scope = config_scope(&machine, topic)?;
@@ -244,7 +256,11 @@ impl Admin {
             if self.validate_only {
                 return Ok(());
             }
-            cluster.propose(&command, self.deadline).await?;
+            let change = match topic {
+                Some(topic) => Change::topic("AlterConfigs", topic, &configs),
+                None => Change::cluster("AlterConfigs", &configs),
+            };
+            self.session.audited([change], cluster.propose(&command, self.deadline)).await?;
             match topic {
                 Some(topic) => info!(topic, configs, "changed topic configs"),
                 None => info!(configs, "changed the topic defaults"),

@@ -59,8 +59,6 @@ pub struct BrokerInfo {
     pub address: Option<String>,
     /// The absolute path of the data directory.
     pub data_dir: PathBuf,
-    /// The free space on the data directory's disk, if it has been measured.
-    pub free_bytes: Option<u64>,
     /// The maximum number of client connections.
     pub connections_max: u32,
     /// Whether a Kafka client's metadata request for a missing topic creates that topic.
@@ -91,6 +89,13 @@ impl Admin {
             Ok(AdminView { session: self.session.clone(), cluster, machine, live, refresh_error })
         })
     }
+
+    /// Like [`Admin::view`], for a request that moves replicas or leaders. Fails unless the caller
+    /// may do that.
+    pub async fn view_for_moves(&self) -> Result<AdminView, Error> {
+        self.session.authorize(Operation::Alter, Resource::Cluster)?;
+        self.view().await
+    }
 }
 
 impl AdminView {
@@ -100,17 +105,19 @@ impl AdminView {
     /// If the caller is not authorized or the topic doesn't exist.
     pub fn configs(&self, topic: Option<&str>) -> Result<Vec<ScopedConfig>, Error> {
         let resource = topic.map_or(Resource::Cluster, Resource::Topic);
-        self.session.authorize(Operation::Describe, resource)?;
+        self.session.authorize(Operation::DescribeConfigs, resource)?;
         let scope = config_scope(&self.machine, topic).map_err(|error| self.unless_stale(error))?;
         Ok(self.machine.scoped_configs(scope).unwrap_or_default())
     }
 
-    /// The names and partition counts of the topics that the caller may describe, sorted by name.
+    /// The names and partition counts of the topics whose partitions the caller may describe,
+    /// sorted by name.
     pub fn topics(&self) -> impl Iterator<Item = (&str, u32)> {
+        let shows_all = self.session.may_describe(Resource::Cluster);
         let public = self.machine.live_topics().filter(|topic| !topic.id.is_internal());
         public
             .map(|topic| (topic.name.as_str(), topic.partitions.len() as u32))
-            .filter(|(name, _)| self.session.may_describe(Resource::Topic(name)))
+            .filter(move |(name, _)| shows_all || self.session.may_describe(Resource::Topic(name)))
     }
 
     /// Describes a partition.
@@ -118,7 +125,10 @@ impl AdminView {
     /// # Errors
     /// If the caller is not authorized or the partition doesn't exist.
     pub fn partition(&self, topic: &str, number: i32) -> Result<PartitionInfo, Error> {
-        self.session.authorize(Operation::Describe, Resource::Topic(topic))?;
+        // Moving a replica or a leader needs a permission only on the cluster.
+        if !self.session.may_describe(Resource::Cluster) {
+            self.session.authorize(Operation::Describe, Resource::Topic(topic))?;
+        }
         let found = find_topic(&self.machine, topic).map_err(|error| self.unless_stale(error))?;
         let Some(partition) = usize::try_from(number).ok().and_then(|n| found.partitions.get(n))
         else {
@@ -135,15 +145,14 @@ impl AdminView {
     /// # Errors
     /// If the caller is not authorized.
     pub fn broker(&self) -> Result<BrokerInfo, Error> {
-        self.session.authorize(Operation::Describe, Resource::Cluster)?;
-        let (config, kafka) = (&self.session.core.config, &self.session.core.kafka);
+        self.session.authorize(Operation::DescribeConfigs, Resource::Cluster)?;
+        let (config, kafka) = (&self.session.core.config, &self.session.core.config.kafka);
         let (id, brokers) = (self.cluster.me.broker, self.machine.eligible_brokers().count());
         Ok(BrokerInfo {
             id,
             rack: config.rack.clone(),
             address: self.cluster.address(id, self.session.listener()),
-            data_dir: std::path::absolute(&config.data_dir).unwrap_or(config.data_dir.clone()),
-            free_bytes: self.cluster.node.free_bytes(),
+            data_dir: self.absolute_data_dir(),
             connections_max: config.limits.connections,
             auto_create_topics: kafka.auto_create_topics,
             default_partitions: kafka.default_partitions,
@@ -151,6 +160,21 @@ impl AdminView {
             group_initial_rebalance_delay: kafka.group_initial_rebalance_delay.0,
             group_session_timeout: kafka.group_session_timeout.0,
         })
+    }
+
+    /// The absolute path of this broker's data directory, and the free space on its disk if that has
+    /// been measured.
+    ///
+    /// # Errors
+    /// If the caller is not authorized.
+    pub fn data_dir(&self) -> Result<(PathBuf, Option<u64>), Error> {
+        self.session.authorize(Operation::Describe, Resource::Cluster)?;
+        Ok((self.absolute_data_dir(), self.cluster.node.free_bytes()))
+    }
+
+    fn absolute_data_dir(&self) -> PathBuf {
+        let path = &self.session.core.config.data_dir;
+        std::path::absolute(path).unwrap_or_else(|_| path.clone())
     }
 
     /// The topic, partition and log size in bytes of each replica on this broker.

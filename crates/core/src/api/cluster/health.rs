@@ -65,7 +65,8 @@ impl Session {
             }
             Phase::Running(cluster) => {
                 let health = with_tls_problems(health_of(&cluster).await, &self.core.tls);
-                self.with_outages(&cluster, health).await
+                let warnings = self.core.security_warnings();
+                ClusterHealthResponse { warnings, ..self.with_outages(&cluster, health).await }
             }
         })
     }

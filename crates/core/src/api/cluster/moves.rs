@@ -15,6 +15,7 @@ impl Session {
         &self,
         request: MovePartitionsRequest,
     ) -> Result<MovePartitionsResponse, Error> {
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         at_most(request.items.len(), limits::ADMIN_PARTITIONS_MAX, "partitions")?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
@@ -46,7 +47,6 @@ impl Session {
         cluster: &Cluster,
         item: &MovePartitionsItem,
     ) -> Result<PartitionMove, Error> {
-        self.authorize(Operation::Alter, Resource::Topic(&item.topic))?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
         Ok(PartitionMove { group, replicas: item.replicas.iter().copied().map(BrokerId).collect() })
     }

@@ -49,7 +49,7 @@ impl Session {
         cluster: &Cluster,
         item: &TransferLeaderItem,
     ) -> Result<LeaderHint, Error> {
-        self.authorize(Operation::Alter, Resource::Topic(&item.topic))?;
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
         let (replica, before) = cluster.serving(group)?;
         let partition = replica.partition().ok_or_else(|| cluster.not_leader(group))?;
@@ -130,7 +130,7 @@ impl Session {
     ) -> Result<ScrubPartitionResponse, Error> {
         let requested =
             request.partition.ok_or_else(|| invalid("the request must name a partition"))?;
-        self.authorize(Operation::Alter, Resource::Topic(&requested.topic))?;
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         let cluster = self.core.cluster()?;
         let group = cluster.find_fresh(&requested.topic, requested.partition, "").await?;
         let replica = cluster.hosted.find(group).ok_or_else(|| cluster.not_leader(group))?;

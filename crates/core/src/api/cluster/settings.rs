@@ -11,24 +11,18 @@ use tracing::info;
 
 use crate::auth::{Operation, Resource};
 use crate::config::{self, ClientAuth, TlsMode};
-use crate::{Endpoint, Error, Session, Settings, invalid, limits};
+use crate::{Endpoint, Error, Session, invalid, limits};
 
 impl Session {
     pub(crate) async fn handle_describe_configuration(
         &self,
         _: DescribeConfigurationRequest,
     ) -> Result<DescribeConfigurationResponse, Error> {
-        self.authorize(Operation::Describe, Resource::Cluster)?;
-        let settings = Settings {
-            config: self.core.config.clone(),
-            kafka: self.core.kafka.clone(),
-            tls: self.core.tls_config.clone(),
-        };
+        self.authorize(Operation::DescribeConfigs, Resource::Cluster)?;
+        let mut settings = self.core.config.clone();
+        settings.security.admin_token_sha256.clear();
         let (broker_id, toml) = (settings.broker().0, settings.print());
-        let listeners = settings.tls.listeners().into_iter();
-        let tls = listeners
-            .filter(|(name, _)| *name != Endpoint::Kafka || settings.kafka.bind.is_some())
-            .map(|(name, config)| self.describe_tls(name, config));
+        let tls = settings.tls_of_listeners().map(|(name, config)| self.describe_tls(name, config));
         Ok(DescribeConfigurationResponse { broker_id, toml, tls: tls.collect() })
     }
 
@@ -56,7 +50,7 @@ impl Session {
         request: SetLogLevelRequest,
     ) -> Result<SetLogLevelResponse, Error> {
         let filter = &request.filter;
-        self.authorize(Operation::Alter, Resource::Cluster)?;
+        self.authorize(Operation::AlterConfigs, Resource::Cluster)?;
         if filter.len() > limits::LOG_FILTER_BYTES_MAX {
             let max = limits::LOG_FILTER_BYTES_MAX;
             return Err(invalid(format!(

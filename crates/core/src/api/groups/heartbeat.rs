@@ -20,7 +20,7 @@ use tracing::info;
 use super::route::Call;
 use super::{command_error, member_id, propose};
 use crate::api::{Session, at_most, invalid, time};
-use crate::auth::Operation;
+use crate::auth::{Operation, Resource};
 use crate::cluster::rejected;
 use crate::coordinator::{
     LocalCoordinator, check_pattern, new_partitions, not_coordinator, resolve,
@@ -47,6 +47,14 @@ impl Call for HeartbeatRequest {
 
     fn topics(&self) -> impl Iterator<Item = &String> {
         self.subscription.iter().flat_map(|it| &it.topics)
+    }
+
+    /// A pattern also matches topics that the member may not describe. The member never learns of
+    /// their partitions, so it reports them as released when they are revoked.
+    fn hide_unauthorized(response: &mut HeartbeatResponse, session: &Session) {
+        let is_visible = |it: &AssignedPartition| session.may_describe(Resource::Topic(&it.topic));
+        response.assignment.retain(is_visible);
+        response.revoking.retain(is_visible);
     }
 
     fn without_coordinators(&self) -> Option<Result<HeartbeatResponse, Error>> {

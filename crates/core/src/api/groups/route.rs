@@ -89,7 +89,16 @@ pub(crate) async fn to_coordinator<C: Call>(
     let deadline = Instant::now() + limits::COORDINATOR_TIMEOUT;
     let mut maybe_applied = false;
     loop {
-        let error = match attempt(session, &cluster, &call, &group, deadline).await {
+        let attempt = attempt(session, &cluster, &call, &group, deadline);
+        let result = match call.wait() {
+            Duration::ZERO => attempt.await,
+            _ => {
+                session
+                    .while_authorized(C::OPERATION, Resource::Group(group.as_str()), attempt)
+                    .await
+            }
+        };
+        let error = match result {
             Ok(mut response) => {
                 if maybe_applied {
                     C::mark_maybe_written(&mut response);

@@ -9,18 +9,22 @@ use tidelog_state::metadata::Machine;
 use tidelog_types::{BrokerId, PartitionId, RaftGroupId, TopicId};
 
 use crate::api::Session;
+use crate::auth::Resource;
 use crate::cluster::Cluster;
 use crate::config::HostPort;
 
-/// Fills in whether each broker is alive, and its address on the caller's listener.
+/// Fills in whether each broker is alive, and its address on the caller's listener. Its other
+/// addresses are removed unless the caller may describe the cluster.
 pub(super) fn complete_brokers(
     session: &Session,
     live: &BTreeSet<BrokerId>,
     brokers: &mut [Broker],
 ) {
+    let shows_all = session.may_describe(Resource::Cluster);
     for broker in brokers {
         broker.alive = live.contains(&BrokerId(broker.id));
         let listener = session.listener().as_str();
+        broker.addresses.retain(|address| shows_all || address.listener == listener);
         let address = broker.addresses.iter().find(|address| address.listener == listener);
         broker.address = address
             .map(|at| HostPort { host: at.host.clone(), port: at.port as u16 }.to_string())

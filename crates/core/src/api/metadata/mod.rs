@@ -24,7 +24,6 @@ impl Session {
         &self,
         _: DescribeClusterRequest,
     ) -> Result<DescribeClusterResponse, Error> {
-        self.authorize(Operation::Describe, Resource::Cluster)?;
         let mut response = DescribeClusterResponse {
             broker_id: self.core.config.broker().0,
             version: self.core.env.software.version().to_owned(),
@@ -46,8 +45,11 @@ impl Session {
         let mut brokers = cluster.view.brokers().await.map_err(view_failed)?;
         complete_brokers(self, &cluster.live_brokers(), &mut brokers);
         let machine = cluster.machine();
-        count_replicas(&machine, &mut brokers);
-        complete_software(&machine, &mut brokers);
+        // Every client needs the brokers' addresses, so only the details need a permission.
+        if self.may_describe(Resource::Cluster) {
+            count_replicas(&machine, &mut brokers);
+            complete_software(&machine, &mut brokers);
+        }
         response.feature_level = machine.feature_level().0;
         response.feature_level_common = machine.newest_common_level().0;
         response.cluster_id = id;
@@ -95,13 +97,6 @@ impl Session {
         });
         let results = results.collect();
         let mut brokers = cluster.view.brokers().await.map_err(view_failed)?;
-        // Reveal the broker list only to a caller that may describe the cluster or one of the
-        // topics. Such a caller needs it to reach the partition leaders.
-        let mut resources =
-            request.topics.iter().map(|name| Resource::Topic(name)).chain([Resource::Cluster]);
-        if !resources.any(|resource| self.may_describe(resource)) {
-            brokers.clear();
-        }
         complete_brokers(self, &live, &mut brokers);
         Ok(DescribeTopicsResponse { results, brokers })
     }

@@ -8,16 +8,18 @@ mod admission;
 mod errors;
 mod order;
 
+use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use tidelog_proto::v1::{Appended, Error, InitProducerRequest, InitProducerResponse};
 use tidelog_raft::{PendingAppend, ProposeError};
 use tidelog_types::batch::{Batch, Info, TimestampType};
+use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch, RaftGroupId, Term, Timestamp, failpoint};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout_at};
 
 use self::admission::Reserved;
 use self::errors::append_error;
@@ -30,6 +32,7 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;
 use crate::replicas::hosted::Replica;
+use crate::security::quotas::RECHECK_INTERVAL;
 
 /// The longest that an ack is delayed to enforce `limits.partition_rate_max`. A batch whose ack
 /// would have to wait longer is rejected. Rejecting keeps the rate limit effective however many
@@ -42,19 +45,21 @@ const ACK_DELAY_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 pub struct Appender {
     session: Session,
     validations: Validations,
+    /// Expires when the caller may be within its quota again.
+    quota_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Session {
     /// Creates an [`Appender`].
     #[must_use]
     pub fn appender(&self) -> Appender {
-        Appender { session: self.clone(), validations: Validations::default() }
+        Appender { session: self.clone(), validations: Validations::default(), quota_timer: None }
     }
 
     /// The log start offset of the local replica of a partition that the caller may write to.
     #[must_use]
     pub fn log_start(&self, at: PartitionRef<'_>) -> Option<Offset> {
-        self.authorize(Operation::Write, Resource::Topic(at.topic)).ok()?;
+        self.is_allowed(Operation::Write, Resource::Topic(at.topic)).then_some(())?;
         let cluster = self.core.running()?;
         let replica =
             cluster.hosted.find(cluster.find(at.topic, at.partition, at.topic_id).ok()?)?;
@@ -64,8 +69,18 @@ impl Session {
 
 impl Appender {
     /// Returns `Ready` when the connection may submit another batch. It may not while too many of
-    /// its batches are waiting for validation.
+    /// its batches are waiting for validation, or while the caller is above its quota.
     pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        loop {
+            if let Some(timer) = &mut self.quota_timer {
+                ready!(timer.poll_unpin(cx));
+            }
+            let delay = self.session.quota_delay(QuotaKey::ProduceRate).min(RECHECK_INTERVAL);
+            self.quota_timer = (!delay.is_zero()).then(|| Box::pin(sleep(delay)));
+            if delay.is_zero() {
+                break;
+            }
+        }
         self.validations.poll_ready(cx)
     }
 
@@ -92,7 +107,10 @@ impl Appender {
     ) -> BoxFuture<'static, Result<Ack, Error>> {
         let mut backoff = limits::Backoff::default();
         loop {
-            std::future::poll_fn(|cx| self.poll_ready(cx)).await;
+            if let Err(error) = self.session.wait_for_quota(QuotaKey::ProduceRate, deadline).await {
+                return acknowledge(self.session.clone(), Err(error.into())).boxed();
+            }
+            std::future::poll_fn(|cx| self.validations.poll_ready(cx)).await;
             let left = deadline.saturating_duration_since(Instant::now()).min(limits::TIMEOUT_MAX);
             let admitted = self.admit(at, batch.clone(), (left.as_millis() as u32).max(1));
             let is_limited = matches!(&admitted, Err(Rejected::Because(error)) if error.error_code() == Ok(ErrorCode::ResourceExhausted));
@@ -116,8 +134,11 @@ impl Appender {
             Ok(group) => group,
             Err(error) => return Err(Rejected::Unknown(cluster, error)),
         };
+        let bytes = batch.len();
         let reserved = Reserved::new(session, cluster, group, batch, deadline)?;
-        Ok(self.validations.admit(session, reserved)?)
+        let admitted = self.validations.admit(session, reserved)?;
+        session.charge(QuotaKey::ProduceRate, bytes);
+        Ok(admitted)
     }
 }
 

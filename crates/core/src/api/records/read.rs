@@ -9,6 +9,7 @@ use tidelog_proto::v1::{
     Error, FetchRecordsRequest, FetchRecordsResponse, FetchedRecord, Record, RecordHeader,
 };
 use tidelog_types::batch::SharedBatch;
+use tidelog_types::user::QuotaKey;
 use tidelog_types::{BrokerId, ErrorCode, Offset, RaftGroupId, batch};
 use tokio::time::{Instant, sleep};
 
@@ -36,16 +37,32 @@ pub(crate) async fn fetch(
     topic_id: &str,
 ) -> Result<Fetched, Error> {
     let bounds = FetchLimits::of(request)?;
-    session.authorize(Operation::Read, Resource::Topic(&request.topic))?;
+    let read = async {
+        let deadline = Instant::now() + FETCH_TIMEOUT.max(bounds.wait);
+        session.wait_for_quota(QuotaKey::FetchRate, deadline).await?;
+        let fetched = fetch_from_leader(session, request, topic_id, &bounds).await?;
+        session
+            .charge(QuotaKey::FetchRate, fetched.0.records.iter().map(Message::encoded_len).sum());
+        Ok(fetched)
+    };
+    session.while_authorized(Operation::Read, Resource::Topic(&request.topic), read).await
+}
+
+async fn fetch_from_leader(
+    session: &Session,
+    request: &FetchRecordsRequest,
+    topic_id: &str,
+    bounds: &FetchLimits,
+) -> Result<Fetched, Error> {
     let cluster = session.core.cluster()?;
     let group = cluster.find_fresh(&request.topic, request.partition, topic_id).await?;
     let until = Instant::now() + FETCH_TIMEOUT;
     loop {
         let read = match remote_leader(session, &cluster, group) {
-            None => fetch_local(session, &cluster, group, request, &bounds).await,
+            None => fetch_local(session, &cluster, group, request, bounds).await,
             Some(leader) => {
                 let read =
-                    fetch_remote(session, &cluster, leader, request, &bounds, until + bounds.wait)
+                    fetch_remote(session, &cluster, leader, request, bounds, until + bounds.wait)
                         .await;
                 // The forwarded request identifies the topic only by name. Check the topic's id
                 // again, in case the topic was deleted and re-created during the read.

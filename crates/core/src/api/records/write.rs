@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use prost::Message;
 use tidelog_proto::v1::produce_records_result::Result as Written;
 use tidelog_proto::v1::produce_response::Result as ProduceResult;
 use tidelog_proto::v1::{
@@ -14,6 +15,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_types::batch::{Builder, Codec, NewRecord};
 use tidelog_types::partitioner::partition_for_key;
+use tidelog_types::user::QuotaKey;
 use tidelog_types::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, RaftGroupId, Timestamp};
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +29,10 @@ use crate::limits;
 /// Extra time after a forwarded call's deadline, so that the leader's own timeout error can arrive.
 const GRACE: Duration = Duration::from_millis(500);
 
+/// How long a call waits for its quota. After that, the client must wait instead, so that throttled
+/// calls don't use up the limit of concurrent calls.
+const QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// The producer id, epoch and base sequence of an idempotent write.
 type Sequence = (ProducerId, ProducerEpoch, i32);
 
@@ -39,9 +45,14 @@ pub(crate) async fn produce(
     }
     at_most(request.records.len(), limits::PRODUCE_RECORDS_MAX, "records")?;
     let sequence = sequence(&request)?;
-    let _permit = session.admit(Class::Records)?;
     let until = Instant::now() + deadline(request.timeout_ms)?;
     session.authorize(Operation::Write, Resource::Topic(&request.topic))?;
+    // A call that waits for its quota holds a permit, because its records take memory.
+    let _permit = session.admit(Class::Records)?;
+    session
+        .wait_for_quota(QuotaKey::ProduceRate, until.min(Instant::now() + QUOTA_WAIT_MAX))
+        .await?;
+    session.charge(QuotaKey::ProduceRate, request.records.iter().map(Message::encoded_len).sum());
     let cluster = session.core.cluster()?;
     let first = request.partition.unwrap_or_default();
     let group = cluster.find_fresh(&request.topic, first, "").await?;

@@ -26,7 +26,7 @@ impl Session {
         &self,
         _: DescribeTopicDefaultsRequest,
     ) -> Result<DescribeTopicDefaultsResponse, Error> {
-        self.authorize(Operation::Describe, Resource::Cluster)?;
+        self.authorize(Operation::DescribeConfigs, Resource::Cluster)?;
         Ok(DescribeTopicDefaultsResponse { configs: topic_defaults(&*self.core.cluster()?) })
     }
 
@@ -35,7 +35,7 @@ impl Session {
         request: SetReplicationFactorRequest,
     ) -> Result<SetReplicationFactorResponse, Error> {
         let (name, factor) = (&request.topic, request.replication_factor);
-        self.authorize(Operation::Alter, Resource::Topic(name))?;
+        self.authorize(Operation::Alter, Resource::Cluster)?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
         let bytes = bytes_of_partitions(&cluster).await;
@@ -65,7 +65,7 @@ impl Session {
         &self,
         request: AlterTopicDefaultsRequest,
     ) -> Result<AlterTopicDefaultsResponse, Error> {
-        self.authorize(Operation::Alter, Resource::Cluster)?;
+        self.authorize(Operation::AlterConfigs, Resource::Cluster)?;
         let deadline = admin_deadline(request.timeout_ms)?;
         let cluster = self.core.cluster()?;
         cluster.catch_up(deadline).await?;

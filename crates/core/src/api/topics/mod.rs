@@ -11,6 +11,7 @@ use tidelog_proto::v1::{
     DeleteTopicsResponse, DeleteTopicsResult, Error, NewPartitions, NewTopic, TopicConfigs,
 };
 use tidelog_state::metadata::{Command, ConfigChange, ConfigScope, Machine, Outcome};
+use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, TopicId, failpoint};
 use tokio::time::Instant;
 use tracing::info;
@@ -58,7 +59,7 @@ impl Session {
             let outcome = self.rehearse(&cluster.machine(), &command)?;
             return created(outcome).map(|topic| CreatedTopic { id: String::new(), ..topic });
         }
-        let topic = created(cluster.propose(&command, deadline).await?)?;
+        let topic = created(self.propose_partitions(cluster, &command, deadline).await?)?;
         let CreatedTopic { id, partitions, replication_factor } = &topic;
         info!(topic = name, id, partitions, replication_factor, configs, "created a topic");
         Ok(topic)
@@ -78,6 +79,27 @@ impl Session {
             rotation: (self.core.env.node.entropy)() as u32,
             unreachable: cluster.dead_brokers(),
         })
+    }
+
+    /// Proposes a command that creates partitions, within the caller's quota.
+    pub(crate) async fn propose_partitions(
+        &self,
+        cluster: &Cluster,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<Outcome, Error> {
+        self.wait_for_quota(QuotaKey::CreationRate, deadline).await?;
+        let (Command::CreateTopic { topic, .. }
+        | Command::AddPartitions { topic, .. }
+        | Command::CreateAssigned { topic, .. }) = command
+        else {
+            unreachable!("the command creates partitions");
+        };
+        let count = || cluster.machine().topic(*topic).map_or(0, |it| it.partitions.len());
+        let before = count();
+        let outcome = cluster.propose(command, deadline).await;
+        self.charge(QuotaKey::CreationRate, count().saturating_sub(before));
+        outcome
     }
 
     /// Applies the command to a copy of the metadata state machine and returns its outcome.
@@ -120,7 +142,7 @@ impl Session {
         if validate_only {
             return self.rehearse(&cluster.machine(), &command).map(|_| ());
         }
-        cluster.propose(&command, deadline).await?;
+        self.propose_partitions(cluster, &command, deadline).await?;
         info!(topic = new.topic, partitions = new.partitions, "added partitions to a topic");
         Ok(())
     }
@@ -177,7 +199,7 @@ impl Session {
         validate_only: bool,
         deadline: Instant,
     ) -> Result<(), Error> {
-        self.authorize(Operation::Alter, Resource::Topic(&requested.topic))?;
+        self.authorize(Operation::AlterConfigs, Resource::Topic(&requested.topic))?;
         cluster.catch_up(deadline).await?;
         let topic = cluster.find_fresh(&requested.topic, 0, "").await?.topic;
         let changes = config_changes(requested.configs);

@@ -57,7 +57,7 @@ pub(in crate::coordinator) fn due_commands(
         }
         if let Some(stage) = timed_stage(group) {
             let mut timer = Timer::observe(previous.remove(name), stage, group.member_count());
-            let initial_delay = core.kafka.group_initial_rebalance_delay.0;
+            let initial_delay = core.config.kafka.group_initial_rebalance_delay.0;
             due.extend(end_stage(name, group, &mut timer, initial_delay));
             timers.push((name.clone(), timer));
         }

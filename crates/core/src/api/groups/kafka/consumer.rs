@@ -173,8 +173,17 @@ async fn stay(
         group.memory(|it| it.deliveries.insert(key, Delivery::new(Partitions::new())));
     }
     acknowledge(group, id, request.owned).await?;
+    let machine = group.led.cluster.machine();
+    // A pattern also matches topics that the member may not describe. Leave those out.
+    let is_visible = |(id, _): &(TopicId, PartitionId)| {
+        let name = machine.topic(*id).map(|topic| topic.name.as_str());
+        name.is_none_or(|name| group.session.may_describe(Resource::Topic(name)))
+    };
     with_delivery(group, id, |member, delivery| {
-        let assignment = partitions(member, false);
+        let mut assignment = partitions(member, false);
+        if member.subscription.pattern.is_some() {
+            assignment.retain(is_visible);
+        }
         delivery.record_sent(&assignment);
         (wire_epoch(member.epoch), assignment)
     })
@@ -224,7 +233,7 @@ fn updated_settings(
                 instance: instance_id(request.member.instance)?,
                 client_id: truncate(request.client.id, CLIENT_ID_BYTES_MAX).to_owned(),
                 subscription: Subscription::default(),
-                session_timeout: clamp(group.session.core.kafka.group_session_timeout.0),
+                session_timeout: clamp(group.session.core.config.kafka.group_session_timeout.0),
                 rebalance_timeout: TIMEOUT_MAX,
             };
             (join, None)

@@ -15,6 +15,7 @@ use super::local::LocalGroup;
 use crate::api::groups::group_not_found;
 use crate::auth::{Operation, Resource};
 use crate::coordinator::coordinators;
+use crate::security::audit::changes::Change;
 use crate::{Error, Session};
 
 /// The rebalance protocol of a group.
@@ -146,7 +147,12 @@ impl Session {
     pub fn delete_kafka_group<'a>(&'a self, group: &'a str) -> Response<'a, ()> {
         Box::pin(async move {
             let group = LocalGroup::open(self, Operation::Delete, group)?;
-            group.propose_native(Command::Delete { group: group.name.clone() }).await?;
+            let change = Change::new("DeleteGroup", "Group", &group.name, "");
+            self.audited(
+                [change],
+                group.propose_native(Command::Delete { group: group.name.clone() }),
+            )
+            .await?;
             info!(group = %group.name, "group deleted");
             Ok(())
         })
@@ -182,7 +188,7 @@ fn describe(session: &Session, id: &GroupName, group: &Group) -> GroupDescriptio
             (protocol, wire_epoch(group.epoch()), assigned_members(session, group))
         }
     };
-    let is_allowed = |it: &Operation| session.authorize(*it, Resource::Group(id.as_str())).is_ok();
+    let is_allowed = |it: &Operation| session.is_allowed(*it, Resource::Group(id.as_str()));
     let operations = [Operation::Read, Operation::Describe, Operation::Delete];
     GroupDescription {
         summary: summary(id, group),

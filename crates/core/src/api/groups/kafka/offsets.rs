@@ -14,6 +14,7 @@ use super::{MemberRef, Response};
 use crate::api::groups::group_not_found;
 use crate::api::groups::offsets::{all_offsets, classic_subscriptions, is_subscribed};
 use crate::auth::{Operation, Resource};
+use crate::security::audit::requests::offsets;
 use crate::{Error, Session};
 
 /// The most offsets in one coordinator command. This many fit into one log entry, even if each has
@@ -82,7 +83,21 @@ impl Session {
         partitions: &'a ByTopic<()>,
     ) -> Response<'a, Vec<PartitionResult<()>>> {
         Box::pin(async move {
-            delete(&LocalGroup::open(self, Operation::Delete, group)?, partitions).await
+            let local = LocalGroup::open(self, Operation::Delete, group)?;
+            let change = |topic, number| {
+                offsets("DeleteOffsets", group, topic, format!("partition={number}"))
+            };
+            let changes =
+                partitions.iter().flat_map(|(topic, it)| it.iter().map(|it| change(topic, it.0)));
+            let pending = self.begin_changes(changes);
+            let result = delete(&local, partitions).await;
+            let errors: Vec<_> = result
+                .iter()
+                .flatten()
+                .map(|it| it.err().map(|code| Error::new(code, "")))
+                .collect();
+            pending.finish(|index| result.as_ref().err().or_else(|| errors.get(index)?.as_ref()));
+            result
         })
     }
 }

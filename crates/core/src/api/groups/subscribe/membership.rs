@@ -45,9 +45,9 @@ pub(super) type Heartbeat = BoxFuture<'static, Result<HeartbeatResponse, Error>>
 #[derive(Debug)]
 pub(super) struct Membership {
     session: Session,
-    group: String,
+    pub(super) group: String,
     pub(super) member: String,
-    subscription: Subscription,
+    pub(super) subscription: Subscription,
     revision: u64,
     epoch: u32,
     /// The session timeout that the coordinator confirmed. It is 0 until the first heartbeat
@@ -126,7 +126,9 @@ impl Membership {
     pub(super) async fn leave(&self) -> Result<(), Error> {
         let request =
             LeaveGroupRequest { group_id: self.group.clone(), member_id: self.member.clone() };
-        to_coordinator(&self.session, request).await.map(|_| ())
+        // The client may have lost its access. Its member must still leave, or the group would
+        // wait for the session timeout.
+        to_coordinator(&self.session.core.own_session(), request).await.map(|_| ())
     }
 }
 

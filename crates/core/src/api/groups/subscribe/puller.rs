@@ -254,7 +254,9 @@ fn retry_delay(error: &Error) -> Option<Duration> {
         Ok(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
             Some(DELETED_TOPIC_RETRY_DELAY)
         }
-        _ => error.retriable.then_some(RETRY_DELAY),
+        // Only a new call can authenticate again.
+        Ok(ErrorCode::ReauthenticationRequired) => None,
+        _ => error.retriable.then(|| error.retry_after().unwrap_or_default().max(RETRY_DELAY)),
     }
 }
 

@@ -27,7 +27,9 @@ use super::puller::{Chunk, Puller, Read, Source};
 use super::{Requests, Sent};
 use crate::GaugeGuard;
 use crate::api::{Session, at_most, invalid};
+use crate::auth::{Operation, Resource};
 use crate::limits;
+use crate::security::revocation::AccessWatch;
 
 /// The interval between commits.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -83,6 +85,7 @@ pub(super) struct Subscriber {
     commit_retry_delay: Duration,
     heartbeat: Heartbeat,
     stopping: watch::Receiver<bool>,
+    access: AccessWatch,
 }
 
 /// An event that wakes the subscriber's loop.
@@ -97,6 +100,7 @@ enum Event {
     Writable,
     Gone,
     Stopping,
+    AccessChanged,
 }
 
 impl Subscriber {
@@ -114,6 +118,7 @@ impl Subscriber {
         let (chunk_sender, chunks) = mpsc::channel(CHUNKS_MAX);
         Self {
             stopping: session.core.stopping.subscribe(),
+            access: session.watch_access(),
             session,
             heartbeat: membership.heartbeat(None),
             membership,
@@ -226,6 +231,7 @@ impl Subscriber {
                     let message = "the broker is stopping";
                     return Err(Error::new(ErrorCode::BrokerNotAvailable, message));
                 }
+                Event::AccessChanged => self.authorize()?,
                 Event::Writable | Event::Overdue => {}
                 Event::Heartbeat(response) => self.apply_assignment(&response?),
                 Event::ClientRequest(Some(request)) => self.handle_request(request)?,
@@ -245,7 +251,17 @@ impl Subscriber {
 
     async fn next(&mut self, requests: &mut Requests, full: bool) -> Event {
         let overdue = self.leaving.values().map(|leaving| leaving.until).min();
-        let Self { responses, stopping, commit, commit_due, chunks, heartbeat, .. } = self;
+        let Self {
+            session,
+            access,
+            responses,
+            stopping,
+            commit,
+            commit_due,
+            chunks,
+            heartbeat,
+            ..
+        } = self;
         let committing = commit.is_some();
         let committed = async {
             match commit {
@@ -258,6 +274,7 @@ impl Subscriber {
             () = responses.closed() => Event::Gone,
             // A closed channel also means that the broker is stopping.
             _ = stopping.wait_for(|stopping| *stopping) => Event::Stopping,
+            () = access.changed(session) => Event::AccessChanged,
             response = heartbeat => Event::Heartbeat(response),
             asked = requests.next() => Event::ClientRequest(asked),
             done = committed => Event::Committed(done),
@@ -270,6 +287,16 @@ impl Subscriber {
             _ = responses.reserve(), if full => Event::Writable,
             Some(chunk) = chunks.recv(), if !full => Event::Chunk(chunk),
         }
+    }
+
+    /// Fails if the client may no longer read its group or one of its topics.
+    fn authorize(&self) -> Result<(), Error> {
+        let topics =
+            self.held.keys().map(|(topic, _)| topic).chain(&self.membership.subscription.topics);
+        let mut resources = [Resource::Group(&self.membership.group)]
+            .into_iter()
+            .chain(topics.map(|it| Resource::Topic(it)));
+        resources.try_for_each(|resource| self.session.authorize(Operation::Read, resource))
     }
 
     /// Applies an assignment: revokes and starts partitions, then sends the next heartbeat.

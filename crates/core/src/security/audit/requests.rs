@@ -1,0 +1,153 @@
+//! Describes the administrative requests for the audit log.
+
+use tidelog_proto::v1::{self, ConfigValue, Error};
+use tidelog_state::metadata::SecurityChange;
+
+use super::changes::Change;
+
+/// A request that changes the cluster.
+pub(crate) trait Audited {
+    type Response;
+
+    /// The changes that the request asks for. There are none if it only validates.
+    fn changes(&self) -> impl Iterator<Item = Change>;
+
+    /// The error of the change at `index`, if the response has a result for each.
+    fn error(_response: &Self::Response, _index: usize) -> Option<&Error> {
+        None
+    }
+}
+
+macro_rules! audited {
+    ($($request:ident -> $response:ident $(unless $dry_run:ident)?:
+        |$it:ident| $items:expr, |$item:pat_param| $change:expr $(, error $pattern:pat => $error:ident)?;)*) => {$(
+        impl Audited for v1::$request {
+            type Response = v1::$response;
+
+            fn changes(&self) -> impl Iterator<Item = Change> {
+                let $it = self;
+                $items.into_iter() $(.filter(move |_| !$it.$dry_run))? .map(move |$item| $change)
+            }
+
+            $(fn error(response: &v1::$response, index: usize) -> Option<&Error> {
+                if let $pattern = response.results.get(index)? { Some($error) } else { None }
+            })?
+        }
+    )*};
+}
+
+audited! {
+    CreateTopicsRequest -> CreateTopicsResponse unless validate_only:
+        |it| &it.topics, |new| Change::topic("CreateTopic", &new.name, configs(&new.configs)),
+        error v1::CreateTopicsResult { result: Some(v1::create_topics_result::Result::Error(error)) } => error;
+    CreatePartitionsRequest -> CreatePartitionsResponse unless validate_only:
+        |it| &it.topics, |new| Change::topic("CreatePartitions", &new.topic, format!("partitions={}", new.partitions)),
+        error v1::CreatePartitionsResult { error: Some(error) } => error;
+    DeleteTopicsRequest -> DeleteTopicsResponse:
+        |it| &it.topics, |name| Change::topic("DeleteTopic", name, ""),
+        error v1::DeleteTopicsResult { error: Some(error) } => error;
+    AlterConfigsRequest -> AlterConfigsResponse unless validate_only:
+        |it| &it.topics, |one| Change::topic("AlterConfigs", &one.topic, configs(&one.configs)),
+        error v1::AlterConfigsResult { error: Some(error) } => error;
+    TrimPartitionsRequest -> TrimPartitionsResponse:
+        |it| &it.items,
+        |one| Change::topic("TrimPartition", &one.topic, format!("partition={} before={}", one.partition, one.before_offset)),
+        error v1::TrimPartitionsResult { result: Some(v1::trim_partitions_result::Result::Error(error)) } => error;
+    TransferLeaderRequest -> TransferLeaderResponse:
+        |it| &it.items, |one| Change::topic("TransferLeader", &one.topic, format!("partition={}", one.partition)),
+        error v1::TransferLeaderResult { result: Some(v1::transfer_leader_result::Result::Error(error)) } => error;
+    MovePartitionsRequest -> MovePartitionsResponse unless validate_only:
+        |it| &it.items,
+        |one| Change::topic("MovePartition", &one.topic, format!("partition={} replicas={:?}", one.partition, one.replicas));
+    SetReplicationFactorRequest -> SetReplicationFactorResponse unless validate_only:
+        |it| [()], |()| Change::topic("SetReplicationFactor", &it.topic, format!("factor={}", it.replication_factor));
+    AlterTopicDefaultsRequest -> AlterTopicDefaultsResponse unless validate_only:
+        |it| [()], |()| Change::cluster("AlterConfigs", configs(&it.configs));
+    RebalancePartitionsRequest -> RebalancePartitionsResponse unless validate_only:
+        |it| [()], |()| Change::cluster("RebalancePartitions", "");
+    UnsafeRecoverRequest -> UnsafeRecoverResponse unless validate_only:
+        |it| [()], |()| Change::cluster("UnsafeRecover", format!("lost={:?}", it.lost_broker_ids));
+    FinalizeUpgradeRequest -> FinalizeUpgradeResponse unless validate_only:
+        |it| [()], |()| Change::cluster("FinalizeUpgrade", format!("level={}", it.level));
+    SetLogLevelRequest -> SetLogLevelResponse:
+        |it| [()], |()| Change::cluster("SetLogLevel", &it.filter);
+    DrainBrokerRequest -> DrainBrokerResponse:
+        |it| [()], |()| Change::new(if it.cancel { "CancelDrain" } else { "DrainBroker" }, "Broker", it.broker_id, "");
+    RemoveBrokerRequest -> RemoveBrokerResponse:
+        |it| [()], |()| Change::new("RemoveBroker", "Broker", it.broker_id, "");
+    DeleteGroupRequest -> DeleteGroupResponse:
+        |it| [()], |()| Change::new("DeleteGroup", "Group", &it.group_id, "");
+    DeleteOffsetsRequest -> DeleteOffsetsResponse:
+        |it| &it.partitions, |one| offsets("DeleteOffsets", &it.group_id, &one.topic, format!("partition={}", one.partition)),
+        error v1::DeleteOffsetsResult { error: Some(error) } => error;
+    SeekGroupRequest -> SeekGroupResponse:
+        |it| &it.targets,
+        |one| offsets("SeekGroup", &it.group_id, &one.topic, format!("partition={} offset={}", one.partition, one.offset)),
+        error v1::SeekGroupResult { result: Some(v1::seek_group_result::Result::Error(error)) } => error;
+}
+
+fn configs(configs: &[ConfigValue]) -> String {
+    format_configs(configs.iter().map(|it| (it.name.as_str(), it.value.as_deref())))
+}
+
+/// Formats config changes as in `retention.ms=1000 segment.ms=(unset)`.
+pub(crate) fn format_configs<'a>(
+    configs: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> String {
+    let format = |(name, value): (&str, Option<&str>)| {
+        format!("{name:.64}={:.64}", value.unwrap_or("(unset)"))
+    };
+    configs.take(64).map(format).collect::<Vec<_>>().join(" ")
+}
+
+/// A change to a group's offsets in one topic.
+pub(crate) fn offsets(action: &'static str, group: &str, topic: &str, detail: String) -> Change {
+    Change::new(
+        action,
+        "Group",
+        format_args!("{group:.255}"),
+        format_args!("topic={topic:.255} {detail}"),
+    )
+}
+
+impl From<&SecurityChange> for Change {
+    fn from(change: &SecurityChange) -> Self {
+        let acl =
+            |action, acl: &tidelog_types::acl::Acl| Self::new(action, "Acl", &acl.principal, acl);
+        match change {
+            SecurityChange::AddUser(name) => Self::new("CreateUser", "User", name, ""),
+            SecurityChange::DeleteUser(name) => Self::new("DeleteUser", "User", name, ""),
+            SecurityChange::SetVerifier(name, it) => {
+                Self::new("SetPassword", "User", name, it.mechanism.name())
+            }
+            SecurityChange::DeleteVerifier(name, it) => {
+                Self::new("DeletePassword", "User", name, it.name())
+            }
+            SecurityChange::AddToken(token) => Self::new(
+                "CreateToken",
+                "Token",
+                format!("{:016x}", token.id),
+                format!("user={}", token.user),
+            ),
+            SecurityChange::DeleteToken(id) => {
+                Self::new("DeleteToken", "Token", format!("{id:016x}"), "")
+            }
+            SecurityChange::AddAcl(it) => acl("CreateAcl", it),
+            SecurityChange::DeleteAcl(it) => acl("DeleteAcl", it),
+            SecurityChange::DeleteAclsOf(principal) => {
+                Self::new("DeleteAcl", "Acl", principal, "all")
+            }
+            SecurityChange::SetQuota(user, key, value) => {
+                let user = if user.is_empty() { "<default>" } else { user };
+                let value = value.map(|value| value.to_string());
+                Self::new(
+                    "SetQuota",
+                    "User",
+                    user,
+                    format_configs([(key.name(), value.as_deref())].into_iter()),
+                )
+            }
+            other => Self::cluster("ChangeSecurity", format!("{other:?}")),
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! Turns the credentials of a connection's client into sessions.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::BoxFuture;
+use tidelog_auth::token::{self, ApiToken, TokenHash};
+use tidelog_auth::{Credentials, jwt};
+use tidelog_tls::Certificate;
+use tidelog_types::ErrorCode;
+use tidelog_types::acl::validate_principal;
+use tidelog_types::sync::MutexExt;
+use tidelog_types::user::{ADMIN_USER, validate_user_name};
+use tracing::{debug, warn};
+
+use super::audit::{Event, EventKind};
+use super::login::{Login, Proof};
+use super::policy::is_admin;
+use super::quotas::ConnectionSlot;
+use crate::auth::{Operation, Resource};
+use crate::config::{AuthorizationMode, CertificatePrincipal};
+use crate::{Core, Endpoint, Error, PeerCertificate, Session};
+
+/// How a client is connected.
+#[derive(Clone, Debug, Default)]
+pub struct Transport {
+    /// The client's address, if the network knows it.
+    pub host: Option<IpAddr>,
+    /// The client's certificate on a TLS connection, or `None` on a plaintext connection.
+    pub tls: Option<PeerCertificate>,
+}
+
+/// Authenticates the client of one connection.
+#[derive(Debug)]
+pub struct Authenticator {
+    pub(super) core: Arc<Core>,
+    listener: Endpoint,
+    pub(super) transport: Transport,
+    /// The last login, with a hash of its credentials. gRPC sends them with every call, and
+    /// verifying a password each time would be too slow. The cache is per connection, so that it
+    /// cannot be used to guess another client's password at full speed.
+    cached: Mutex<Option<(Option<TokenHash>, Arc<Login>)>>,
+    slot: Mutex<ConnectionSlot>,
+}
+
+/// Why a login did not succeed.
+pub(super) enum Failure {
+    /// The credentials are missing or wrong.
+    Rejected {
+        reason: String,
+        /// The user that the client claimed to be, if that user exists.
+        user: Option<String>,
+    },
+    /// The broker cannot decide now, and the client should retry.
+    Retry(Error),
+}
+
+impl Failure {
+    pub(super) fn rejected(reason: impl ToString) -> Self {
+        Self::Rejected { reason: reason.to_string(), user: None }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Retry(error)
+    }
+}
+
+impl From<tidelog_auth::Rejected> for Failure {
+    fn from(reason: tidelog_auth::Rejected) -> Self {
+        Self::rejected(reason)
+    }
+}
+
+/// The credentials that a client sent, if any, or why they could not be parsed.
+type Presented = Option<Result<Credentials, tidelog_auth::Rejected>>;
+
+impl Authenticator {
+    /// Creates the authenticator for a new connection to a listener for clients.
+    ///
+    /// # Panics
+    /// For the internal listener, whose callers are brokers.
+    #[must_use]
+    pub fn new(core: Arc<Core>, listener: Endpoint, mut transport: Transport) -> Self {
+        assert_ne!(listener, Endpoint::Internal, "brokers authenticate with TLS alone");
+        transport.host = transport.host.map(|host| host.to_canonical());
+        Self { core, listener, transport, cached: Mutex::default(), slot: Mutex::default() }
+    }
+
+    /// Whether the client would be rejected unless it sends credentials.
+    #[must_use]
+    pub fn needs_credentials(&self) -> bool {
+        self.core.authorization() == AuthorizationMode::Enforce
+            && self.certificate().is_none()
+            && (self.listener == Endpoint::Http || !self.core.config.security.anonymous_clients)
+    }
+
+    /// Opens a session. Without credentials, the client's certificate names the user, and without
+    /// that, the client is anonymous. `client_id` is the unverified name that the client gave
+    /// itself.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED` after a delay, or a retriable error if the broker cannot decide now.
+    #[inline(never)]
+    pub fn login<'a>(
+        &'a self,
+        presented: Presented,
+        client_id: &'a str,
+    ) -> BoxFuture<'a, Result<Session, Error>> {
+        Box::pin(async move {
+            let presented =
+                presented.filter(|_| self.core.authorization() != AuthorizationMode::Off);
+            let credentials = match presented.transpose() {
+                Ok(credentials) => credentials,
+                Err(reason) => return Err(self.fail(reason.into()).await),
+            };
+            let key = credentials
+                .as_ref()
+                .map(|it| TokenHash::of(&format!("{:?}{}", it.user(), it.secret())));
+            let cached = self.cached.locked().clone().filter(|(cached, _)| *cached == key);
+            let session = cached.map(|(_, login)| self.session(login, client_id));
+            if let Some(session) = session.filter(|session| session.check_login().is_ok()) {
+                return Ok(session);
+            }
+            let verified = match &credentials {
+                Some(credentials) => self.verify(credentials).await,
+                None => self.without_credentials(),
+            };
+            let session = self.finish(verified, client_id).await?;
+            *self.cached.locked() = Some((key, Arc::clone(&session.login)));
+            Ok(session)
+        })
+    }
+
+    /// Decides whether the client may read the metrics.
+    ///
+    /// # Errors
+    /// As for [`Authenticator::login`], or if the client may not describe the cluster.
+    pub async fn authorize_metrics(&self, presented: Presented) -> Result<(), Error> {
+        if self.core.authorization() == AuthorizationMode::Off
+            || self.core.config.security.anonymous_metrics
+        {
+            return Ok(());
+        }
+        self.login(presented, "").await?.authorize(Operation::Describe, Resource::Cluster)
+    }
+
+    async fn verify(&self, credentials: &Credentials) -> Result<Login, Failure> {
+        self.check_transport()?;
+        let secret = credentials.secret();
+        match credentials.user() {
+            _ if secret.starts_with(token::PREFIX) => self.verify_token(secret),
+            _ if jwt::is_jwt(secret) => self.core.security.oidc.verify(&self.core, secret).await,
+            Some(user) => self.verify_password(user, secret).await,
+            None => Err(Failure::rejected("the bearer token is neither an API token nor a JWT")),
+        }
+    }
+
+    /// Rejects a secret that crossed the network in plaintext, so that the mistake is noticed.
+    fn check_transport(&self) -> Result<(), Failure> {
+        if self.transport.is_private() {
+            return Ok(());
+        }
+        Err(Failure::rejected("passwords and tokens are accepted only over TLS"))
+    }
+
+    fn verify_token(&self, text: &str) -> Result<Login, Failure> {
+        let token = ApiToken::parse(text)
+            .ok_or_else(|| Failure::rejected("the API token is malformed or incomplete"))?;
+        let hash = token.hash();
+        if self.core.config.security.admin_token_sha256.contains(&hash) {
+            return Ok(Login::new(ADMIN_USER, Proof::AdminToken));
+        }
+        let tables = self.core.security_tables()?;
+        let Some(stored) = tables.token(token.id()).filter(|it| TokenHash(it.hash) == hash) else {
+            return Err(Failure::rejected("the API token is wrong or was deleted"));
+        };
+        if stored.expires.is_some_and(|at| at <= self.core.env.node.clock.now()) {
+            let reason = "the API token has expired".to_owned();
+            return Err(Failure::Rejected { reason, user: Some(stored.user.clone()) });
+        }
+        Ok(Login {
+            expires: stored.expires,
+            ..Login::new(&stored.user, Proof::Token(stored.id, hash))
+        })
+    }
+
+    fn without_credentials(&self) -> Result<Login, Failure> {
+        match self.certificate() {
+            _ if self.core.authorization() == AuthorizationMode::Off => Ok(Login::anonymous()),
+            Some(certificate) => self.certificate_login(certificate),
+            None if self.needs_credentials() => Err(Failure::rejected(match self.listener {
+                Endpoint::Kafka => "the broker requires SASL or a client certificate",
+                _ => "the broker requires a token, a password or a client certificate",
+            })),
+            None => Ok(Login::anonymous()),
+        }
+    }
+
+    fn certificate(&self) -> Option<&Certificate> {
+        self.transport.tls.as_ref()?.0.as_deref()
+    }
+
+    fn certificate_login(&self, certificate: &Certificate) -> Result<Login, Failure> {
+        let unusable = |problem: &dyn std::fmt::Display| {
+            Failure::rejected(format!("the client certificate does not name a user: {problem}"))
+        };
+        let user = match self.core.config.security.certificate_principal {
+            CertificatePrincipal::Subject => &certificate.distinguished_name,
+            CertificatePrincipal::CommonName => {
+                let name = certificate.common_name.as_ref();
+                let name = name.ok_or_else(|| unusable(&"it must have exactly one common name"))?;
+                validate_user_name(name).map_err(|err| unusable(&err))?;
+                name
+            }
+        };
+        let login = Login::new(user, Proof::Certificate);
+        validate_principal(&login.principal).map_err(|err| unusable(&err))?;
+        Ok(login)
+    }
+
+    /// Admits a verified client and opens its session, or reports the failure.
+    pub(super) async fn finish(
+        &self,
+        verified: Result<Login, Failure>,
+        client_id: &str,
+    ) -> Result<Session, Error> {
+        let mut login = match verified {
+            Ok(login) => login,
+            Err(failure) => return Err(self.fail(failure).await),
+        };
+        if self.core.authorization() == AuthorizationMode::Off {
+            return Ok(self.session(Arc::new(Login::anonymous()), client_id));
+        }
+        login.is_admin = is_admin(&self.core.config.security, &login.principal, &login.groups);
+        if !login.is_admin {
+            if self.core.authorization() == AuthorizationMode::Enforce {
+                self.core.security_tables()?;
+            }
+            login.usage = Some(self.slot.locked().take_for(&self.core, login.user())?);
+        }
+        Ok(self.session(Arc::new(login), client_id))
+    }
+
+    /// Records a failed login, and returns its error after a delay.
+    pub(super) async fn fail(&self, failure: Failure) -> Error {
+        let (reason, user) = match failure {
+            Failure::Rejected { reason, user } => (reason, user),
+            Failure::Retry(error) => return error,
+        };
+        let (security, host) = (&self.core.security, self.transport.host);
+        let principal = user.map(|user| format!("User:{user}"));
+        security.failed_logins.add(1);
+        let (listener, peer) = (self.listener.as_str(), host.map(tracing::field::display));
+        if security.login_warnings.allow() {
+            warn!(listener, peer, principal, reason, "authentication failed");
+        } else {
+            debug!(listener, peer, principal, reason, "authentication failed");
+        }
+        let event = Event { principal, host, listener, ..Event::new(EventKind::LoginFailed) };
+        security
+            .audit
+            .record_repeated(&self.core, Event { outcome: Some(reason.clone()), ..event });
+        security.throttle.delay_failure().await;
+        Error::new(ErrorCode::Unauthenticated, format!("authentication failed: {reason}"))
+    }
+
+    fn session(&self, login: Arc<Login>, client_id: &str) -> Session {
+        Session::for_client(&self.core, self.listener, &self.transport, login, client_id)
+    }
+}
+
+impl Transport {
+    /// Whether the connection is encrypted or doesn't leave the machine.
+    pub(crate) fn is_private(&self) -> bool {
+        self.tls.is_some() || self.host.is_some_and(|host| host.is_loopback())
+    }
+}

@@ -1,0 +1,55 @@
+//! Downloads a small document over HTTPS. Redirects are not followed.
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{FutureExt, select};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::client::conn::http1;
+use hyper::header::{ACCEPT, HOST, USER_AGENT};
+use hyper::{Request, StatusCode, Uri};
+use hyper_util::rt::TokioIo;
+use tidelog_tls::ClientTls;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::Core;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const BYTES_MAX: usize = 1 << 20;
+const HTTPS_PORT: u16 = 443;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Returns the body at `url`, or why it could not be downloaded.
+pub(super) async fn get(core: &Core, url: &str, ca: Option<PathBuf>) -> Result<Vec<u8>, String> {
+    let body = timeout(TIMEOUT, request(core, url, ca)).await;
+    body.map_err(|_| "the request timed out".to_owned())?.map_err(|err| err.to_string())
+}
+
+async fn request(core: &Core, url: &str, ca: Option<PathBuf>) -> Result<Vec<u8>, Failure> {
+    let url: Uri = url.parse()?;
+    let authority = url.authority().ok_or("the address has no host")?;
+    let tls = core.env.blocking(move || ClientTls::for_https(ca)).await??;
+    let host = authority.host().trim_matches(['[', ']']);
+    let io = TcpStream::connect((host, authority.port_u16().unwrap_or(HTTPS_PORT))).await?;
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(tls.connect(host, io).await?)).await?;
+    let request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
+        .header(HOST, authority.as_str())
+        .header(ACCEPT, "application/json")
+        .header(USER_AGENT, "tidelog")
+        .body(Empty::<Bytes>::new())?;
+    let exchange = async {
+        let response = sender.send_request(request).await?;
+        if response.status() != StatusCode::OK {
+            return Err(format!("the server responded with {}", response.status()).into());
+        }
+        Ok(Limited::new(response.into_body(), BYTES_MAX).collect().await?.to_bytes().to_vec())
+    };
+    // Polling the connection drives the exchange. If the connection fails, so does the exchange.
+    let connection = connection.then(|_| std::future::pending());
+    select(exchange.boxed(), connection.boxed()).await.factor_first().0
+}

@@ -1,0 +1,138 @@
+//! Limits how fast passwords can be guessed, and how much CPU time the attempts can take.
+//!
+//! The password attempts of one source address run one at a time, and each failure holds up the
+//! next attempt. Tokens cannot be guessed and are cheap to verify, so they skip that queue: a flood
+//! of wrong passwords doesn't delay the clients with tokens behind the same address.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Mutex};
+
+use tidelog_types::sync::MutexExt;
+use tokio::sync::{OwnedMutexGuard, Semaphore};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::limits::{LOGIN_FAILURE_DELAY, LOGIN_WAIT_MAX, LOGINS_MAX, LOGINS_PER_SOURCE_MAX};
+use crate::metrics::counters::Gauge;
+use crate::{Environment, Error, GaugeGuard, exhausted};
+
+/// A source's queue. It holds the time before which the next attempt may not start.
+type Queue = Arc<tokio::sync::Mutex<Instant>>;
+
+#[derive(Debug)]
+pub(crate) struct LoginThrottle {
+    sources: Mutex<HashMap<Option<IpAddr>, Queue>>,
+    attempts: Arc<Gauge>,
+    delayed_failures: Arc<Gauge>,
+    /// One permit, so that hashing never takes more than one thread.
+    hashing: Arc<Semaphore>,
+}
+
+/// The right to try one password. Dropping it counts as a failure, so a client gains nothing by
+/// disconnecting before the answer.
+#[derive(Debug)]
+pub(super) struct Turn {
+    not_before: OwnedMutexGuard<Instant>,
+    _attempt: GaugeGuard,
+}
+
+impl Turn {
+    /// Lets the source's next attempt start at once.
+    pub(super) fn succeed(mut self) {
+        *self.not_before = Instant::now();
+    }
+}
+
+impl Default for LoginThrottle {
+    fn default() -> Self {
+        let (sources, attempts, delayed_failures) = Default::default();
+        Self { sources, attempts, delayed_failures, hashing: Arc::new(Semaphore::new(1)) }
+    }
+}
+
+impl LoginThrottle {
+    /// Waits until `host` may try a password. Fails with a retriable error if its queue is too long.
+    pub(super) async fn turn(&self, host: Option<IpAddr>) -> Result<Turn, Error> {
+        let busy = || exhausted("too many password logins from this address: retry later");
+        let queue = self.queue(host);
+        if Arc::strong_count(&queue) > LOGINS_PER_SOURCE_MAX + 1 {
+            return Err(busy());
+        }
+        let _attempt = self.attempts.admit(LOGINS_MAX, "password logins")?;
+        let mut not_before =
+            timeout(LOGIN_WAIT_MAX, queue.lock_owned()).await.map_err(|_| busy())?;
+        if *not_before > Instant::now() {
+            sleep_until(*not_before).await;
+        }
+        *not_before = Instant::now() + LOGIN_FAILURE_DELAY;
+        Ok(Turn { not_before, _attempt })
+    }
+
+    fn queue(&self, host: Option<IpAddr>) -> Queue {
+        // One IPv6 client usually controls a whole /64 network.
+        let source = host.map(|host| match host {
+            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+            IpAddr::V4(_) => host,
+        });
+        let (mut sources, now) = (self.sources.locked(), Instant::now());
+        if sources.len() == sources.capacity() {
+            let is_idle =
+                |it: &Queue| Arc::strong_count(it) == 1 && it.try_lock().is_ok_and(|at| *at <= now);
+            sources.retain(|_, queue| !is_idle(queue));
+        }
+        Arc::clone(sources.entry(source).or_insert_with(|| Arc::new(now.into())))
+    }
+
+    /// Runs a password hash off the async workers.
+    pub(crate) async fn hash<T: Send + 'static>(
+        &self,
+        env: &Environment,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let permit = Arc::clone(&self.hashing).acquire_owned().await;
+        // The work continues if the caller is cancelled, so it keeps the permit.
+        let hashed = env.blocking(move || (work(), permit).0).await;
+        hashed.map_err(|err| exhausted(&format!("cannot hash the password: {err}")))
+    }
+
+    /// Delays the answer to a failed login, so that a misconfigured client doesn't retry in a tight
+    /// loop. Skips the delay if too many answers are waiting.
+    pub(super) async fn delay_failure(&self) {
+        if let Ok(_delayed) = self.delayed_failures.admit(LOGINS_MAX, "failed logins") {
+            sleep(LOGIN_FAILURE_DELAY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failure_delays_only_the_next_attempt_of_its_source() {
+        let (throttle, began) = (LoginThrottle::default(), Instant::now());
+        let turn = async |host: &str| throttle.turn(host.parse().ok()).await.unwrap();
+        turn("2001:db8::1").await.succeed();
+        drop(turn("2001:db8::1").await);
+        turn("10.0.0.1").await.succeed();
+        assert!(began.elapsed().is_zero());
+        turn("2001:db8::2").await.succeed();
+        assert_eq!(began.elapsed(), LOGIN_FAILURE_DELAY);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_gets_a_bounded_number_of_attempts_and_retriable_errors() {
+        let throttle = LoginThrottle::default();
+        let attempts = (0..2 * LOGINS_MAX).map(|_| async { throttle.turn(None).await.map(drop) });
+        let (tried, refused): (Vec<_>, Vec<_>) =
+            join_all(attempts).await.into_iter().partition(Result::is_ok);
+        assert!(
+            LOGIN_FAILURE_DELAY * (tried.len() as u32 - 2) <= LOGIN_WAIT_MAX,
+            "{}",
+            tried.len()
+        );
+        assert!(refused.into_iter().all(|result| result.unwrap_err().retriable));
+    }
+}
