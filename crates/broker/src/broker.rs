@@ -78,7 +78,8 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Sets the authorizer that decides on every client call. The default allows everything.
+    /// Sets the authorizer that must allow every client call, in addition to any ACLs. The default
+    /// allows everything.
     pub fn authorizer(self, authorizer: Arc<dyn Authorizer>) -> Self {
         Self { authorizer, ..self }
     }
@@ -107,7 +108,7 @@ impl Broker {
     }
 
     /// Returns a builder, for a broker that needs more than a [`Config`]: an authorizer, or the Kafka
-    /// listener or TLS, which are configured in [`Settings`].
+    /// listener, TLS or access control, which are configured in [`Settings`].
     pub fn builder(config: impl Into<Settings>, env: Environment) -> Builder {
         Builder { config: config.into(), env, authorizer: Arc::new(AllowAll) }
     }
@@ -116,7 +117,10 @@ impl Broker {
         Builder { mut config, mut env, authorizer }: Builder,
     ) -> Result<Self, StartError> {
         config.check()?;
-        let tls = Tls::start(&mut config, &mut env).await?;
+        let tls = Tls::start(&mut config, &mut env)?;
+        for problem in config.security_warnings() {
+            warn!(problem, "a listener is not secured");
+        }
         let data_dir = DataDir::open(&config, &env).await?;
         let mut addresses = BTreeMap::new();
         let client = bind(&config, &env, ListenerName::Client, &mut addresses).await?;

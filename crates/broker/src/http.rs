@@ -4,14 +4,16 @@ use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::StatusCode;
-use axum::http::header::{CONNECTION, CONTENT_TYPE};
-use axum::response::IntoResponse;
+use axum::http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use tidelog_core::{Core, METRICS_CONTENT_TYPE, limits};
+use tidelog_auth::Credentials;
+use tidelog_core::{Authenticator, Core, Endpoint, Error, METRICS_CONTENT_TYPE, Transport, limits};
+use tidelog_types::ErrorCode;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -25,9 +27,10 @@ pub(crate) async fn serve(core: Option<Arc<Core>>, acceptor: &mut Acceptor) {
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Accepted { io, permit, .. } = acceptor.next().await;
-        let state =
-            Connection { core: core.clone(), pages: Arc::clone(&pages), page: OnceLock::new() };
+        let accepted = acceptor.next().await;
+        let (transport, Accepted { io, permit, .. }) = (accepted.transport(), accepted);
+        let (core, pages) = (core.clone(), Arc::clone(&pages));
+        let state = Connection { core, transport, pages, page: OnceLock::new() };
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(limits::HTTP_HEAD_TIMEOUT)
@@ -64,6 +67,7 @@ fn router(connection: Connection) -> Router {
 #[derive(Debug)]
 struct Connection {
     core: Option<Arc<Core>>,
+    transport: Transport,
     /// Limits how many `/metrics` responses (pages) are in memory at once, across all connections.
     pages: Arc<Semaphore>,
     /// This connection's permit to hold a `/metrics` response in memory. The permit is kept until
@@ -74,9 +78,9 @@ struct Connection {
 type NotReady = (StatusCode, String);
 
 impl Connection {
-    fn core(&self) -> Result<&Core, NotReady> {
+    fn core(&self) -> Result<&Arc<Core>, NotReady> {
         self.core
-            .as_deref()
+            .as_ref()
             .ok_or_else(|| not_ready("waiting for a seed to assign this broker an id"))
     }
 }
@@ -85,14 +89,34 @@ async fn readiness(State(connection): State<Arc<Connection>>) -> Result<&'static
     connection.core()?.not_ready().map_or(Ok("ready\n"), |reason| Err(not_ready(&reason)))
 }
 
-async fn metrics(State(connection): State<Arc<Connection>>) -> Result<impl IntoResponse, NotReady> {
-    let core = connection.core()?;
+async fn metrics(
+    State(connection): State<Arc<Connection>>,
+    headers: HeaderMap,
+) -> Result<impl IntoResponse, Response> {
+    let core = connection.core().map_err(IntoResponse::into_response)?;
+    let authenticator =
+        Authenticator::new(Arc::clone(core), Endpoint::Http, connection.transport.clone());
+    let credentials =
+        headers.get(AUTHORIZATION).map(|value| Credentials::from_header(value.as_bytes()));
+    authenticator.authorize_metrics(credentials).await.map_err(|error| refusal(&error))?;
     if connection.page.get().is_none() {
         let page = Arc::clone(&connection.pages).acquire_owned().await;
         // A connection's requests are sequential, so no other request can have set the permit.
         let _ = connection.page.set(page.expect("the semaphore is never closed"));
     }
     Ok(([(CONTENT_TYPE, METRICS_CONTENT_TYPE), (CONNECTION, "close")], core.metrics().await))
+}
+
+fn refusal(error: &Error) -> Response {
+    let body = format!("{}\n", error.message);
+    match error.error_code() {
+        Ok(ErrorCode::Unauthenticated) => {
+            let challenge = [(WWW_AUTHENTICATE, r#"Basic realm="tidelog", charset="UTF-8""#)];
+            (StatusCode::UNAUTHORIZED, challenge, body).into_response()
+        }
+        Ok(ErrorCode::ClusterAuthorizationFailed) => (StatusCode::FORBIDDEN, body).into_response(),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, body).into_response(),
+    }
 }
 
 fn not_ready(reason: &str) -> NotReady {

@@ -4,8 +4,8 @@
 //! clock and randomness. The simulator replaces all four.
 //!
 //! This crate decides nothing about topics, partitions or consumer groups. A protocol front end
-//! decodes a request, opens a `Session` of `tidelog-core`, calls one of its methods and writes the
-//! response. The crate does not depend on Raft, the log or the state machines, so a front end
+//! decodes a request, exchanges the client's credentials for a `Session` of `tidelog-core`, calls
+//! one of its methods and writes the response. The crate does not depend on Raft, the log or the state machines, so a front end
 //! cannot bypass authorization, limits or metrics.
 //!
 //! | Listener | Front end | Callers |

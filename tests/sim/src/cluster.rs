@@ -269,6 +269,7 @@ fn config(id: u32, plan: &Plan) -> Settings {
     let mut settings = Settings::from(config);
     if plan.kafka.is_some() {
         settings.kafka.bind = Some(at("0.0.0.0", kafka::PORT));
+        settings.security.insecure = true;
         settings.kafka.advertised = Some(at(&host(id), kafka::PORT));
         settings.kafka.group_initial_rebalance_delay = Span::ms(500);
         settings.kafka.group_session_timeout = Span(SESSION);

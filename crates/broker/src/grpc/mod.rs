@@ -1,10 +1,11 @@
 //! The gRPC front end, on the client listener and the internal listener.
 //!
 //! `services` maps each RPC to a [`Session`](tidelog_core::Session) method. `produce` and `fetch`
-//! implement the two streams that carry record batches. A client's call first passes `admission`,
-//! which bounds memory, and `lifecycle`, which handles a starting or stopping broker.
+//! implement the two streams that carry record batches. A client's call first passes
+//! `authentication`, which opens its session, `admission`, which bounds memory, and `lifecycle`, which handles a starting or stopping broker.
 
 mod admission;
+mod authentication;
 mod fetch;
 mod health;
 mod lanes;
@@ -17,12 +18,13 @@ use std::sync::Arc;
 
 use futures_util::future::{Either, FutureExt, select};
 use futures_util::stream::StreamExt;
-use tidelog_core::{Core, Endpoint, limits};
+use tidelog_core::{Authenticator, Core, Endpoint, limits};
 use tidelog_proto::framing::{FETCH, Incoming, PRODUCE};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
 use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
 use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
+use tidelog_proto::v1::security_service_server::SecurityServiceServer;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -34,12 +36,13 @@ use tower::util::BoxCloneService;
 use tracing::error;
 
 use self::admission::Admission;
+use self::authentication::Authentication;
 use self::health::GrpcHealth;
 use self::lifecycle::Lifecycle;
 use self::produce::ProduceStream;
-use self::services::Services;
+use self::services::{Services, session_of};
 use crate::listener::Acceptor;
-use crate::listener::connection::Connection;
+use crate::listener::connection::{Connection, Remote};
 
 macro_rules! limited {
     ($server:expr) => {
@@ -54,18 +57,18 @@ pub(crate) fn serve_clients(
     core: &Arc<Core>,
     acceptor: Acceptor,
 ) -> impl Future<Output = ()> + use<> {
-    let services = Services { core: Arc::clone(core), listener: Endpoint::Client };
-    let inner = forwardable(&services)
-        .add_service(limited!(MetadataServiceServer::new(services.clone())))
-        .add_service(limited!(TopicAdminServiceServer::new(services.clone())))
+    let inner = forwardable()
+        .add_service(limited!(MetadataServiceServer::new(Services)))
+        .add_service(limited!(TopicAdminServiceServer::new(Services)))
+        .add_service(limited!(SecurityServiceServer::new(Services)))
         .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))
         .add_service(reflection().build_v1().expect(DESCRIPTORS_ARE_VALID))
         // Many tools, and Python's grpcio-reflection, support only this older version of gRPC
         // reflection.
         .add_service(reflection().build_v1alpha().expect(DESCRIPTORS_ARE_VALID));
     let inner = Lifecycle { core: Arc::clone(core), inner: inner.prepare() };
-    let service = Admission { core: Arc::clone(core), inner }.boxed_clone();
-    serve(services, builder(), service, acceptor)
+    let service = Authentication(Admission { core: Arc::clone(core), inner }).boxed_clone();
+    serve(Arc::clone(core), Endpoint::Client, builder(), service, acceptor)
 }
 
 /// Serves the internal listener until the broker stops.
@@ -73,11 +76,15 @@ pub(crate) fn serve_peers(
     core: &Arc<Core>,
     acceptor: Acceptor,
 ) -> impl Future<Output = ()> + use<> {
-    let services = Services { core: Arc::clone(core), listener: Endpoint::Internal };
-    let (routes, core) =
-        (core.add_peer_services(forwardable(&services)).prepare(), Arc::clone(core));
-    let service = tower::service_fn(move |request: Request<Body>| {
-        match core.admit_peer(request.uri().path(), request.extensions()) {
+    let routes = core.add_peer_services(forwardable()).prepare();
+    let (session, admitting) = (core.peer_session(), Arc::clone(core));
+    let service = tower::service_fn(move |mut request: Request<Body>| {
+        let Some(Remote::Broker(certificate)) = request.extensions_mut().remove() else {
+            unreachable!("the internal listener accepts only brokers");
+        };
+        request.extensions_mut().insert(certificate);
+        request.extensions_mut().insert(session.clone());
+        match admitting.admit_peer(request.uri().path(), request.extensions()) {
             Ok(()) => Either::Left(routes.clone().oneshot(request)),
             Err(status) => Either::Right(std::future::ready(Ok(status.into_http()))),
         }
@@ -86,19 +93,18 @@ pub(crate) fn serve_peers(
         .max_concurrent_streams(limits::INTERNAL_STREAMS_PER_CONNECTION_MAX)
         .initial_stream_window_size(limits::INTERNAL_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::INTERNAL_CONNECTION_WINDOW_BYTES);
-    serve(services, server, service.boxed_clone(), acceptor)
+    serve(Arc::clone(core), Endpoint::Internal, server, service.boxed_clone(), acceptor)
 }
 
 /// The services that the client listener and the internal listener both offer, because brokers
 /// forward client calls to each other.
-fn forwardable(services: &Services) -> Routes {
-    let (producers, consumers) = (services.clone(), services.clone());
-    let produce = PRODUCE.served_by(limits::MESSAGE_BYTES_MAX, move |requests: Incoming<_>| {
-        let session = producers.session(requests.metadata());
+fn forwardable() -> Routes {
+    let produce = PRODUCE.served_by(limits::MESSAGE_BYTES_MAX, |requests: Incoming<_>| {
+        let session = session_of(requests.extensions());
         std::future::ready(Ok(ProduceStream::new(&session, requests.boxed())))
     });
-    let fetch = FETCH.served_by(limits::MESSAGE_BYTES_MAX, move |requests: Incoming<_>| {
-        fetch::open(consumers.session(requests.metadata()), requests.boxed())
+    let fetch = FETCH.served_by(limits::MESSAGE_BYTES_MAX, |requests: Incoming<_>| {
+        fetch::open(session_of(requests.extensions()), requests.boxed())
     });
     // Route `Produce` and `Fetch` to our own handlers, which avoid copying record batches. These
     // routes take precedence over the same methods of the generated `LogService`.
@@ -107,9 +113,9 @@ fn forwardable(services: &Services) -> Routes {
         .route_service(PRODUCE.path(), produce)
         .route_service(FETCH.path(), fetch);
     Routes::from(streams)
-        .add_service(limited!(LogServiceServer::new(services.clone())))
-        .add_service(limited!(GroupServiceServer::new(services.clone())))
-        .add_service(limited!(AdminServiceServer::new(services.clone())))
+        .add_service(limited!(LogServiceServer::new(Services)))
+        .add_service(limited!(GroupServiceServer::new(Services)))
+        .add_service(limited!(AdminServiceServer::new(Services)))
 }
 
 fn builder() -> Server {
@@ -136,17 +142,26 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
 }
 
 async fn serve(
-    Services { core, listener: name }: Services,
+    core: Arc<Core>,
+    name: Endpoint,
     server: Server,
     service: BoxCloneService<Request<Body>, Response<Body>, Infallible>,
     acceptor: Acceptor,
 ) {
     let connections = acceptor.into_stream().map(|accepted| {
         let mut closed = core.closed().boxed();
-        if name == Endpoint::Internal {
-            closed = select(closed, core.peer_revoked(&accepted.certificate)).map(drop).boxed();
-        }
-        Ok::<_, Infallible>(Connection::new(accepted, closed))
+        let remote = if name == Endpoint::Internal {
+            let certificate = accepted.tls.clone().unwrap_or_default();
+            closed = select(closed, core.peer_revoked(&certificate)).map(drop).boxed();
+            Remote::Broker(certificate)
+        } else {
+            Remote::Client(Arc::new(Authenticator::new(
+                Arc::clone(&core),
+                name,
+                accepted.transport(),
+            )))
+        };
+        Ok::<_, Infallible>(Connection::new(accepted, remote, closed))
     });
     if let Err(err) =
         server.serve_with_incoming_shutdown(service, connections, core.stopped()).await

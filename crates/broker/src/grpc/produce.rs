@@ -4,9 +4,9 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::{BoxFuture, FutureExt, select};
 use futures_util::stream::{BoxStream, Stream, StreamExt};
-use tidelog_core::{Appender, PartitionRef, Session, limits};
+use tidelog_core::{Appender, Error, PartitionRef, Session, limits};
 use tidelog_proto::v1::produce_response::Result as ProduceResult;
 use tidelog_proto::v1::{ProduceRequest, ProduceResponse};
 use tidelog_types::TOPIC_NAME_BYTES_MAX;
@@ -26,19 +26,25 @@ pub(super) struct ProduceStream {
     /// `None` once the client has closed the stream or the broker is stopping.
     requests: Option<Requests>,
     lanes: Lanes<ProduceResponse>,
-    stopping: Option<BoxFuture<'static, ()>>,
+    /// Completes when the stream must stop reading: the broker stops, or the client's credential is
+    /// revoked, which is an error.
+    stopping: Option<BoxFuture<'static, Option<Error>>>,
     failed: Option<Status>,
 }
 
 impl ProduceStream {
     pub(super) fn new(session: &Session, requests: Requests) -> Self {
-        let (appender, stopping) = (session.appender(), Some(session.stopped().boxed()));
+        let (stopped, revoked) =
+            (session.stopped().map(|()| None).boxed(), session.revoked().map(Some));
+        let stopping = Some(select(stopped, revoked).map(|first| first.factor_first().0).boxed());
+        let appender = session.appender();
         Self { appender, requests: Some(requests), lanes: Lanes::default(), stopping, failed: None }
     }
 
     /// Reads and admits the requests that have arrived, up to the stream's limits.
     fn read_requests(&mut self, cx: &mut Context<'_>) {
-        if self.stopping.as_mut().is_some_and(|stopping| stopping.poll_unpin(cx).is_ready()) {
+        if let Some(Poll::Ready(error)) = self.stopping.as_mut().map(|it| it.poll_unpin(cx)) {
+            self.failed = self.failed.take().or(error.map(Status::from));
             self.stopping = None;
             self.requests = None;
         }

@@ -1,40 +1,33 @@
-//! The public gRPC services. Each RPC opens a [`Session`] and calls its method of the same name.
+//! The public gRPC services. Each RPC calls the method of the same name on its [`Session`].
 
 use std::future::ready;
-use std::sync::Arc;
 
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
-use tidelog_core::{Core, Endpoint, Error, Session, invalid, limits};
+use tidelog_core::{Error, Session, invalid, limits};
 use tidelog_proto::v1;
 use tidelog_proto::v1::admin_service_server::AdminService;
 use tidelog_proto::v1::group_service_server::GroupService;
 use tidelog_proto::v1::log_service_server::LogService;
 use tidelog_proto::v1::metadata_service_server::MetadataService;
+use tidelog_proto::v1::security_service_server::SecurityService;
 use tidelog_proto::v1::subscribe_request::Request::Open;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminService;
 use tidelog_types::ErrorCode;
 use tokio::time::timeout;
-use tonic::metadata::MetadataMap;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Extensions, Request, Response, Status, Streaming};
 
 use super::admission::ResponseGuard;
 
 type Reply<T> = Result<Response<T>, Status>;
 type Responses<T> = BoxStream<'static, Result<T, Status>>;
 
-/// Implements the public gRPC services for one of the broker's listeners.
-#[derive(Clone, Debug)]
-pub(super) struct Services {
-    pub(super) core: Arc<Core>,
-    pub(super) listener: Endpoint,
-}
+/// Implements the public gRPC services.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Services;
 
-impl Services {
-    /// Opens the session of a call from its request headers.
-    pub(super) fn session(&self, headers: &MetadataMap) -> Session {
-        let client_id = headers.get("user-agent").and_then(|value| value.to_str().ok());
-        self.core.session(self.listener, client_id.unwrap_or_default())
-    }
+/// The session that the listener has attached to a call.
+pub(super) fn session_of(extensions: &Extensions) -> Session {
+    extensions.get::<Session>().expect("both listeners attach a session to each call").clone()
 }
 
 /// Implements a service from a list of its unary RPCs, followed by any other items.
@@ -43,7 +36,7 @@ macro_rules! service {
         #[tonic::async_trait]
         impl $service for Services {
             $(async fn $name(&self, request: Request<v1::$request>) -> Reply<v1::$response> {
-                let session = self.session(request.metadata());
+                let session = session_of(request.extensions());
                 Ok(Response::new(session.$name(request.into_inner()).await?))
             })*
             $($other)*
@@ -92,6 +85,26 @@ service! {
 }
 
 service! {
+    SecurityService {
+        who_am_i(WhoAmIRequest) -> WhoAmIResponse;
+        describe_security(DescribeSecurityRequest) -> DescribeSecurityResponse;
+        create_user(CreateUserRequest) -> CreateUserResponse;
+        set_password(SetPasswordRequest) -> SetPasswordResponse;
+        delete_user(DeleteUserRequest) -> DeleteUserResponse;
+        list_users(ListUsersRequest) -> ListUsersResponse;
+        create_token(CreateTokenRequest) -> CreateTokenResponse;
+        delete_token(DeleteTokenRequest) -> DeleteTokenResponse;
+        list_tokens(ListTokensRequest) -> ListTokensResponse;
+        create_acls(CreateAclsRequest) -> CreateAclsResponse;
+        delete_acls(DeleteAclsRequest) -> DeleteAclsResponse;
+        list_acls(ListAclsRequest) -> ListAclsResponse;
+        check_acl(CheckAclRequest) -> CheckAclResponse;
+        set_quotas(SetQuotasRequest) -> SetQuotasResponse;
+        list_quotas(ListQuotasRequest) -> ListQuotasResponse;
+    }
+}
+
+service! {
     LogService {
         list_offsets(ListOffsetsRequest) -> ListOffsetsResponse;
         init_producer(InitProducerRequest) -> InitProducerResponse;
@@ -113,7 +126,7 @@ service! {
         &self,
         request: Request<v1::FetchRecordsRequest>,
     ) -> Reply<v1::FetchRecordsResponse> {
-        let session = self.session(request.metadata());
+        let session = session_of(request.extensions());
         let (response, memory) = session.fetch_records(request.into_inner()).await?;
         let mut response = Response::new(response);
         response.extensions_mut().insert(ResponseGuard::new(memory));
@@ -140,7 +153,7 @@ service! {
         &self,
         request: Request<Streaming<v1::SubscribeRequest>>,
     ) -> Reply<Self::SubscribeStream> {
-        let session = self.session(request.metadata());
+        let session = session_of(request.extensions());
         subscribe(session, request.into_inner()).await.map(Response::new)
     }
 }

@@ -1,11 +1,11 @@
-//! Routes each Kafka request to its handler, except `Produce`, which the connection pipelines.
+//! Routes each Kafka request to its handler, except those that change the connection's state.
 
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_kafka::{Request, encode_response};
 
 use super::connection::Response;
 use super::receive::Closed;
-use super::{Context, admin, fetch, groups, metadata, offsets, produce, security, versions};
+use super::{Context, admin, fetch, groups, metadata, offsets, produce};
 
 /// Returns the future that serves `request`. Nothing happens until it is polled.
 pub(super) fn handle(
@@ -18,7 +18,10 @@ pub(super) fn handle(
     macro_rules! handlers {
         ($($api:ident => $handler:path,)*) => {
             match request {
-                Request::Produce(_) => unreachable!("the connection admits produce requests itself"),
+                Request::Produce(_)
+                | Request::ApiVersions(_)
+                | Request::SaslHandshake(_)
+                | Request::SaslAuthenticate(_) => unreachable!("`incoming` handles these itself"),
                 Request::Fetch(request) => async move {
                     let (response, memory) = fetch::fetch(&cx, request).await;
                     Ok(Response { frame: encode_response(correlation_id, cx.version, &response), memory })
@@ -43,7 +46,6 @@ pub(super) fn handle(
         };
     }
     handlers! {
-        ApiVersions => versions::api_versions,
         ListOffsets => offsets::list_offsets,
         OffsetForLeaderEpoch => offsets::offset_for_leader_epoch,
         InitProducerId => produce::init_producer_id,
@@ -75,10 +77,12 @@ pub(super) fn handle(
         AlterPartitionReassignments => admin::alter_partition_reassignments,
         ListPartitionReassignments => admin::list_partition_reassignments,
 
-        SaslHandshake => security::sasl_handshake,
-        SaslAuthenticate => security::sasl_authenticate,
-        DescribeAcls => security::describe_acls,
-        CreateAcls => security::create_acls,
-        DeleteAcls => security::delete_acls,
+        DescribeAcls => admin::describe_acls,
+        CreateAcls => admin::create_acls,
+        DeleteAcls => admin::delete_acls,
+        AlterClientQuotas => admin::alter_client_quotas,
+        AlterUserScramCredentials => admin::alter_user_scram_credentials,
+        DescribeClientQuotas => admin::describe_client_quotas,
+        DescribeUserScramCredentials => admin::describe_user_scram_credentials,
     }
 }

@@ -15,6 +15,8 @@ pub(super) fn code(error: &Error) -> i16 {
         // as a definite failure.
         Ok(ErrorCode::UnknownServerError) if error.maybe_written => code::REQUEST_TIMED_OUT,
         Ok(ErrorCode::ResourceExhausted | ErrorCode::ClusterNotFormed) => code::REQUEST_TIMED_OUT,
+        // The broker closes the connection after this response, and the client reconnects.
+        Ok(ErrorCode::ReauthenticationRequired) => code::REQUEST_TIMED_OUT,
         Ok(ErrorCode::StorageFull | ErrorCode::ReplicaQuarantined) => code::KAFKA_STORAGE_ERROR,
         Ok(ErrorCode::Unsupported) => code::UNSUPPORTED_VERSION,
         _ if (1..1000).contains(&error.code) => error.code as i16,
@@ -30,6 +32,8 @@ pub(super) fn partition_code(error: &Error) -> i16 {
             | ErrorCode::BrokerNotAvailable
             | ErrorCode::ClusterNotFormed,
         ) => code::NOT_LEADER_OR_FOLLOWER,
+        // Not every producer retries Kafka's code for a quota.
+        Ok(ErrorCode::QuotaExceeded) => code::REQUEST_TIMED_OUT,
         _ => code(error),
     }
 }

@@ -13,6 +13,7 @@ use tidelog_kafka::messages::fetch::{FetchTopic, FetchableTopicResponse, Partiti
 use tidelog_kafka::messages::{FetchRequest, FetchResponse};
 use tidelog_kafka::{Records, code};
 use tidelog_types::batch::SharedBatch;
+use tidelog_types::user::QuotaKey;
 use tokio::time::Instant;
 
 use super::redirect::Redirects;
@@ -165,7 +166,8 @@ fn respond(cx: &Context, topics: Vec<FetchTopic>, slots: Vec<Slot>) -> FetchResp
         responses.push(FetchableTopicResponse { topic, topic_id, partitions });
     }
     let node_endpoints = redirects.endpoints(&cx.session);
-    FetchResponse { responses, node_endpoints, ..Default::default() }
+    let throttle_time_ms = cx.throttle_time_ms(QuotaKey::FetchRate);
+    FetchResponse { throttle_time_ms, responses, node_endpoints, ..Default::default() }
 }
 
 fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> PartitionData {

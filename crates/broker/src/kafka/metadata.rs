@@ -16,10 +16,10 @@ use tidelog_kafka::messages::{
 use tidelog_kafka::{Uuid, code};
 use tidelog_proto::v1::create_topics_result::Result as Created;
 use tidelog_proto::v1::{CreateTopicsRequest, NewTopic};
-use tidelog_types::{BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, TopicId};
+use tidelog_types::{AUDIT_TOPIC, BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, TopicId};
 use tokio::time::Instant;
 
-use super::security::authorized_operations;
+use super::operations::authorized_operations;
 use super::{Context, errors};
 
 /// Kafka's internal topics, which a `Metadata` request never auto-creates. Kafka tools ask for
@@ -215,6 +215,8 @@ fn describe_topic(topic: TopicLayout) -> MetadataResponseTopic {
             offline_replicas: ids(partition.offline),
         };
     MetadataResponseTopic {
+        // Consumers leave internal topics out of their patterns.
+        is_internal: topic.name.as_str() == AUDIT_TOPIC,
         name: Some(topic.name.to_string()),
         topic_id: Uuid(topic.id.0),
         partitions: (0..).zip(topic.partitions).map(describe).collect(),

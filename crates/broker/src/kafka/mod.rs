@@ -2,7 +2,10 @@
 //!
 //! One task serves each connection, using these modules:
 //!
-//! - `connection` reads requests with the help of `receive`, and writes the responses in order.
+//! - `incoming` reads requests with the help of `receive`, and `connection` writes the responses in
+//!   order.
+//! - `sasl` authenticates the client. Without a session, a client can send only `ApiVersions` and
+//!   SASL requests.
 //! - `dispatch` passes each request to its handler. The handler calls methods of a [`Session`] and
 //!   converts their results to a Kafka response.
 //! - `errors` maps the errors of `tidelog-core` to Kafka's error codes.
@@ -23,12 +26,14 @@ mod dispatch;
 mod errors;
 mod fetch;
 mod groups;
+mod incoming;
 mod metadata;
 mod offsets;
+mod operations;
 mod produce;
 mod receive;
 mod redirect;
-mod security;
+mod sasl;
 mod topic;
 mod versions;
 
@@ -36,6 +41,7 @@ use std::sync::Arc;
 
 use futures_util::stream::StreamExt;
 use tidelog_core::{Core, Session};
+use tidelog_types::user::QuotaKey;
 use tokio::task::JoinSet;
 use tracing::error;
 
@@ -48,9 +54,15 @@ struct Context {
     session: Session,
     /// The API version from the request's header, which the response must use too.
     version: i16,
-    client_id: String,
     /// The client's IP address after a slash, as Kafka's tools show it. Empty if it is unknown.
     client_host: Arc<str>,
+}
+
+impl Context {
+    /// How long the client should wait before its next request, to stay within the quota `key`.
+    fn throttle_time_ms(&self, key: QuotaKey) -> i32 {
+        self.session.quota_delay(key).as_millis() as i32
+    }
 }
 
 /// Serves the Kafka listener until the broker stops and its connections have ended.

@@ -19,6 +19,7 @@ use tidelog_proto::v1::InitProducerRequest;
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::Info;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::user::QuotaKey;
 use tokio::time::Instant;
 
 use super::connection::Response;
@@ -70,7 +71,7 @@ impl Producer {
     /// Queues the batches of a request at their partitions, and returns a future for the response.
     pub(super) async fn admit(
         &mut self,
-        cx: &Context,
+        cx: Context,
         correlation_id: i32,
         request: ProduceRequest,
         frame_bytes: usize,
@@ -84,9 +85,9 @@ impl Producer {
         }
         let mut topics = Vec::with_capacity(request.topic_data.len());
         for data in request.topic_data {
-            topics.push(self.queue(cx, data, frame_bytes, deadline).await);
+            topics.push(self.queue(&cx, data, frame_bytes, deadline).await);
         }
-        let (cx, retrying) = (cx.clone(), Arc::clone(&self.retrying));
+        let retrying = Arc::clone(&self.retrying);
         async move {
             let response = respond(&cx, &retrying, topics).await;
             if request.acks != 0 {
@@ -165,7 +166,11 @@ async fn respond(
         responses.push(TopicProduceResponse { name, topic_id: id, partition_responses });
     }
     let node_endpoints = redirects.endpoints(&cx.session);
-    ProduceResponse { responses, node_endpoints, ..Default::default() }
+    ProduceResponse {
+        responses,
+        node_endpoints,
+        throttle_time_ms: cx.throttle_time_ms(QuotaKey::ProduceRate),
+    }
 }
 
 /// Keeps a producer running when its first batch to a partition has failed. The partition doesn't

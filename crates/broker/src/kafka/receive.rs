@@ -76,14 +76,15 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         }
     }
 
-    /// Reads a frame without its size prefix. Keep the reservation while the frame is in memory.
-    pub(super) async fn next(&mut self) -> Result<(Bytes, Reservation), Closed> {
+    /// Reads a frame of at most `bytes_max` bytes, without its size prefix. Keep the reservation
+    /// while the frame is in memory.
+    pub(super) async fn next(&mut self, bytes_max: usize) -> Result<(Bytes, Reservation), Closed> {
         let deadline = Instant::now() + limits::MESSAGE_TIMEOUT;
         let mut prefix = BytesMut::new();
         self.fill(&mut prefix, size_of::<u32>(), deadline).await?;
         let size = u32::from_be_bytes(*prefix.first_chunk().expect("the prefix is complete"));
         let budget = self.core.config().limits.receive_bytes.bytes();
-        let max = limits::KAFKA_REQUEST_BYTES_MAX.min(budget);
+        let max = limits::KAFKA_REQUEST_BYTES_MAX.min(budget).min(bytes_max);
         if size as usize > max {
             return Err(Rejection::Size { size, max }.into());
         }

@@ -1,12 +1,10 @@
 //! `ApiVersions`: the first request of every client.
 
+use tidelog_kafka::messages::ApiVersionsResponse;
 use tidelog_kafka::messages::api_versions::ApiVersion;
-use tidelog_kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use tidelog_kafka::{ApiKey, code};
 
-use super::Context;
-
-pub(super) async fn api_versions(_: &Context, _: ApiVersionsRequest) -> ApiVersionsResponse {
+pub(super) fn supported() -> ApiVersionsResponse {
     ApiVersionsResponse {
         api_keys: ApiKey::ALL.iter().map(describe).collect(),
         ..Default::default()

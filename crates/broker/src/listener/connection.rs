@@ -8,10 +8,11 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::{BoxFuture, Fuse, FusedFuture, FutureExt};
-use tidelog_core::{BoxedIo, PeerCertificate, limits};
+use tidelog_core::{Authenticator, BoxedIo, PeerCertificate, limits};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use tonic::transport::server::Connected;
@@ -21,6 +22,14 @@ use super::{Accepted, Permit};
 /// The length of the preface that an HTTP/2 client sends first (RFC 9113, 3.4).
 const PREFACE_BYTES: usize = 24;
 
+/// The other end of a connection.
+#[derive(Clone, Debug)]
+pub(crate) enum Remote {
+    Client(Arc<Authenticator>),
+    /// Another broker, with its certificate if it sent one.
+    Broker(PeerCertificate),
+}
+
 /// A byte stream whose operations fail instead of waiting once the broker has closed it.
 pub(crate) struct Connection {
     io: BoxedIo,
@@ -28,17 +37,19 @@ pub(crate) struct Connection {
     /// How many bytes of the client's HTTP/2 connection preface have yet to arrive, and the timeout
     /// for receiving them.
     preface: (usize, Pin<Box<Sleep>>),
-    certificate: PeerCertificate,
+    /// The value that tonic adds to the extensions of every request.
+    info: Remote,
     _permit: Permit,
 }
 
 impl Connection {
     pub(crate) fn new(
-        Accepted { io, certificate, permit, .. }: Accepted,
+        Accepted { io, permit, .. }: Accepted,
+        info: Remote,
         closed: BoxFuture<'static, ()>,
     ) -> Self {
         let preface = (PREFACE_BYTES, Box::pin(sleep(limits::HANDSHAKE_TIMEOUT)));
-        Self { io, closed: closed.fuse(), preface, certificate, _permit: permit }
+        Self { io, closed: closed.fuse(), preface, info, _permit: permit }
     }
 
     fn poll_io<T>(
@@ -57,10 +68,10 @@ impl Connection {
 }
 
 impl Connected for Connection {
-    type ConnectInfo = PeerCertificate;
+    type ConnectInfo = Remote;
 
-    fn connect_info(&self) -> PeerCertificate {
-        self.certificate.clone()
+    fn connect_info(&self) -> Remote {
+        self.info.clone()
     }
 }
 
@@ -114,7 +125,6 @@ impl AsyncWrite for Connection {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::time::Duration;
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
@@ -129,9 +139,16 @@ mod tests {
         let (client, server) = duplex(BUFFER_BYTES);
         let permits = Arc::new(Semaphore::new(1));
         let permit = Arc::clone(&permits).try_acquire_owned().unwrap().into();
-        let certificate = PeerCertificate::default();
-        let accepted = Accepted { io: Box::new(server), peer: None, certificate, permit };
-        (Connection::new(accepted, sleep(close_after).boxed()), client, permits)
+        let accepted = Accepted { io: Box::new(server), peer: None, tls: None, permit };
+        (
+            Connection::new(
+                accepted,
+                Remote::Broker(PeerCertificate::default()),
+                sleep(close_after).boxed(),
+            ),
+            client,
+            permits,
+        )
     }
 
     #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::stream::{Stream, unfold};
 use tidelog_core::{
     BoxedIo, Config, Endpoint, GaugeGuard, Listener, Negotiated, PeerCertificate, Tls, TlsListener,
-    limits,
+    Transport, limits,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -32,8 +32,15 @@ pub(crate) struct Accepted {
     pub(crate) io: BoxedIo,
     /// The client's address, if the network knows it.
     pub(crate) peer: Option<SocketAddr>,
-    pub(crate) certificate: PeerCertificate,
+    /// The client's certificate on a TLS connection, or `None` on a plaintext connection.
+    pub(crate) tls: Option<PeerCertificate>,
     pub(crate) permit: Permit,
+}
+
+impl Accepted {
+    pub(crate) fn transport(&self) -> Transport {
+        Transport { host: self.peer.map(|peer| peer.ip()), tls: self.tls.clone() }
+    }
 }
 
 /// Counts a connection against its listener's limit, and in the metrics, until it is dropped.
@@ -98,10 +105,7 @@ async fn accept(name: Endpoint, listener: &mut dyn Listener, permits: &Arc<Semap
     let slot = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
     loop {
         match listener.accept_from().await {
-            Ok((io, peer)) => {
-                let certificate = PeerCertificate::default();
-                return Accepted { io, peer, certificate, permit: slot.into() };
-            }
+            Ok((io, peer)) => return Accepted { io, peer, tls: None, permit: slot.into() },
             Err(err) => warn!(%err, listener = %name, "failed to accept a connection"),
         }
         tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -110,12 +114,14 @@ async fn accept(name: Endpoint, listener: &mut dyn Listener, permits: &Arc<Semap
 
 /// Runs the TLS handshake, if the client begins one. Returns `None` if the client is rejected.
 async fn negotiate(tls: Arc<TlsListener>, accepted: Accepted) -> Option<Accepted> {
-    let Accepted { io, peer, certificate, mut permit } = accepted;
+    let Accepted { io, peer, mut permit, .. } = accepted;
     match tls.negotiate(io, peer).await {
-        Negotiated::Tls(io, certificate) => Some(Accepted { io, peer, certificate, permit }),
+        Negotiated::Tls(io, certificate) => {
+            Some(Accepted { io, peer, tls: Some(certificate), permit })
+        }
         Negotiated::Plaintext(io, counted) => {
             permit._plaintext = Some(counted);
-            Some(Accepted { io, peer, certificate, permit })
+            Some(Accepted { io, peer, tls: None, permit })
         }
         Negotiated::NeedsTls(io) => {
             plaintext::reject(tls.name(), io).await;

@@ -26,7 +26,7 @@ pub(in crate::kafka) async fn elect_leaders(
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let admin = cx.session.admin(request.timeout_ms);
-    let view = match admin.view().await {
+    let view = match admin.view_for_moves().await {
         Ok(view) => view,
         Err(error) => {
             return ElectLeadersResponse { error_code: errors::code(&error), ..Default::default() };

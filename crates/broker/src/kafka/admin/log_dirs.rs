@@ -31,7 +31,7 @@ async fn describe_data_dir(
     requested: Option<&Partitions>,
 ) -> Result<DescribeLogDirsResult, Error> {
     let view = cx.session.admin(TIMEOUT_MS_DEFAULT).view().await?;
-    let broker = view.broker()?;
+    let (data_dir, free_bytes) = view.data_dir()?;
     let mut topics: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for (topic, partition, bytes) in view.replica_sizes()? {
         let (partition_index, partition_size) = (partition as i32, bytes as i64);
@@ -45,9 +45,9 @@ async fn describe_data_dir(
     }
     let topic = |(name, partitions)| DescribeLogDirsTopic { name, partitions };
     Ok(DescribeLogDirsResult {
-        log_dir: broker.data_dir.display().to_string(),
+        log_dir: data_dir.display().to_string(),
         topics: topics.into_iter().map(topic).collect(),
-        usable_bytes: broker.free_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(-1),
+        usable_bytes: free_bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or(-1),
         ..Default::default()
     })
 }

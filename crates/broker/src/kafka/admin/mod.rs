@@ -1,4 +1,5 @@
-//! Kafka's admin APIs: topics, configs, record deletion, reassignments, elections and the quorum.
+//! Kafka's admin APIs: topics, configs, record deletion, reassignments, elections, the quorum,
+//! ACLs, users and quotas.
 //!
 //! Kafka clients send most of these requests to the controller. Every Tidelog broker names itself
 //! as the controller and accepts them: see [`tidelog_core::admin`].
@@ -6,14 +7,17 @@
 //! A request can list many items, such as topics, and each gets its own result. A repeated item
 //! gets only one result, so that repetition cannot inflate a response.
 
+mod acls;
 mod configs;
 mod elections;
 mod failure;
 mod log_dirs;
 mod quorum;
+mod quotas;
 mod reassignments;
 mod records;
 mod topics;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +25,17 @@ use tidelog_core::admin::{AdminView, REPLICATION_FACTOR_MAX};
 use tidelog_kafka::code;
 use tidelog_types::BrokerId;
 
+pub(super) use self::acls::{create_acls, delete_acls, describe_acls};
 pub(super) use self::configs::{alter_configs, describe_configs, incremental_alter_configs};
 pub(super) use self::elections::elect_leaders;
 use self::failure::Failure;
 pub(super) use self::log_dirs::describe_log_dirs;
 pub(super) use self::quorum::describe_quorum;
+pub(super) use self::quotas::{alter_client_quotas, describe_client_quotas};
 pub(super) use self::reassignments::{alter_partition_reassignments, list_partition_reassignments};
 pub(super) use self::records::delete_records;
 pub(super) use self::topics::{create_partitions, create_topics, delete_topics};
+pub(super) use self::users::{alter_user_scram_credentials, describe_user_scram_credentials};
 
 /// The timeout for admin requests that don't specify one. It is below the 30 s that Kafka clients
 /// wait by default, so the broker responds before the client gives up.

@@ -33,7 +33,7 @@ pub(in crate::kafka) async fn alter_partition_reassignments(
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let admin = cx.session.admin(request.timeout_ms);
-    let view = match admin.view().await {
+    let view = match admin.view_for_moves().await {
         Ok(view) => view,
         Err(error) => {
             let (error_code, error_message) = (errors::code(&error), Some(error.message));

@@ -37,7 +37,11 @@ pub(in crate::kafka) async fn join_group(
         Ok(JoinOutcome::MemberIdRequired(id)) => (code::MEMBER_ID_REQUIRED, id.to_string()),
         Err(error) => {
             // Log the error message, because a `JoinGroup` response has no field for it.
-            debug!(client_id = cx.client_id.as_str(), err = error.message, "JoinGroup failed");
+            debug!(
+                client_id = cx.session.caller().client_id.as_str(),
+                err = error.message,
+                "JoinGroup failed"
+            );
             (error_code(&error), request.member_id)
         }
     };

@@ -52,7 +52,7 @@ fn wire_code(error: ErrorCode) -> i16 {
 }
 
 fn client(cx: &Context) -> Client<'_> {
-    Client { id: &cx.client_id, host: &cx.client_host }
+    Client { id: &cx.session.caller().client_id, host: &cx.client_host }
 }
 
 fn member<'a>(id: &'a str, instance: Option<&'a String>) -> MemberRef<'a> {
