@@ -2,14 +2,14 @@
 
 use clap::{Parser, Subcommand};
 
-pub use crate::terminal::Globals;
+pub use crate::terminal::BasicOptions as Globals;
 
 use crate::commands::{
-    apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
-    security, server, tail, topic,
+    acl, apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
+    quota, security, server, tail, token, topic, user,
 };
 use crate::lab::{bench, demo, local};
-use crate::terminal::TlsFlags;
+use crate::terminal;
 
 /// A replicated, partitioned log: server, admin tool and local cluster
 #[derive(Debug, Parser)]
@@ -20,8 +20,8 @@ use crate::terminal::TlsFlags;
     arg_required_else_help = true,
     max_term_width = 100,
     after_help = "Exit codes: 0 ok, 1 failure, 2 usage error, 3 partial failure, 4 diff found \
-        differences, 10 the cluster is unhealthy or doctor found a problem that prevents a broker \
-        from running."
+        differences, 5 authentication failed, 6 permission denied, 10 the cluster is unhealthy or \
+        doctor found a problem that prevents a broker from running."
 )]
 pub(crate) struct Cli {
     /// The command to run.
@@ -29,10 +29,7 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
     /// Options that apply to every command.
     #[command(flatten)]
-    pub(crate) globals: Globals,
-    /// The TLS options, which also apply to every command.
-    #[command(flatten)]
-    pub(crate) tls: TlsFlags,
+    pub(crate) globals: terminal::Globals,
 }
 
 /// The top-level commands.
@@ -74,6 +71,18 @@ pub(crate) enum Command {
     /// Create certificates and admin tokens, and show the cluster's security state
     #[command(subcommand)]
     Security(security::SecurityCommand),
+    /// Manage users and their passwords, and show who you are
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Create, list and revoke API tokens
+    #[command(subcommand)]
+    Token(token::TokenCommand),
+    /// Grant, revoke, list and check permissions
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
+    /// Limit each user's throughput and connections
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// Save cluster addresses as named contexts, and switch between them
     #[command(subcommand)]
     Context(context::ContextCommand),
@@ -109,7 +118,7 @@ pub(crate) enum TopicSubcommand {
 }
 
 #[cfg(test)]
-impl Globals {
+impl terminal::Globals {
     /// Returns the default options.
     pub(crate) fn for_tests() -> Self {
         Cli::parse_from(["tidelog", "version"]).globals

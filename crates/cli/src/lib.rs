@@ -33,6 +33,7 @@
 //!   items continues after an item fails, and exits with 3 if only some succeeded.
 //! - Text from users and clients has its control characters escaped, so that it cannot forge a row
 //!   or an error line. Record contents are printed unchanged.
+//! - No option takes a secret, and no message quotes one.
 //! - Without a terminal, a command that needs confirmation fails unless `-y` is set.
 
 pub mod args;
@@ -60,10 +61,11 @@ pub use terminal::{
 
 use args::{Cli, Command, TopicSubcommand};
 use commands::{
-    apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
-    security, server, tail, topic, version,
+    acl, apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
+    quota, security, server, tail, token, topic, user, version,
 };
 use lab::bench;
+use terminal::secret::hide_tokens;
 use terminal::{block_on, ignored_variables, report, warn};
 
 /// Parses this process's arguments, runs the command, and returns its exit code.
@@ -86,13 +88,12 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<ExitCode, Failure> {
-    cli.tls.install();
     let globals = &cli.globals;
     match cli.command {
         Command::Server(args) => server::run(globals, &args),
         Command::Doctor(args) => doctor::run(globals, &args),
         Command::Dev(command) => command.run(),
-        Command::Demo(args) => demo::run(globals, args),
+        Command::Demo(args) => demo::run_command(globals, args),
         Command::Bench(command) => bench::run(globals, command),
         Command::Topic(TopicSubcommand::Admin(command)) => block_on(topic::run(globals, command)),
         Command::Apply(args) => apply::apply(globals, &args),
@@ -108,6 +109,10 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Cluster(command) => block_on(cluster::run(globals, command)),
         Command::Partition(command) => block_on(partition::run(globals, command)),
         Command::Security(command) => security::run(globals, command),
+        Command::User(command) => block_on(user::run(globals, command)),
+        Command::Token(command) => block_on(token::run(globals, command)),
+        Command::Acl(command) => block_on(acl::run(globals, command)),
+        Command::Quota(command) => block_on(quota::run(globals, command)),
         Command::Context(command) => context::run(globals, command),
         Command::Debug(command) => debug::run(globals, command),
         Command::Dump(command) => dump::run(globals, command),
@@ -124,10 +129,10 @@ fn completion(shell: clap_complete::Shell) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Escapes control characters in the arguments that a usage error quotes.
+/// Escapes control characters and hides tokens in the arguments that a usage error quotes.
 fn escape_arguments(mut error: clap::Error) -> clap::Error {
     let quoted = error.context().filter_map(|(kind, value)| match value {
-        ContextValue::String(text) => Some((kind, escape_controls(text).into_owned())),
+        ContextValue::String(text) => Some((kind, hide_tokens(&escape_controls(text)))),
         _ => None,
     });
     for (kind, text) in quoted.collect::<Vec<_>>() {

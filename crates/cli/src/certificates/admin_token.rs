@@ -10,7 +10,7 @@ use toml::{Table, Value};
 
 use super::files::{self, Files};
 use super::{ADMIN, Directory, principal};
-use crate::terminal::Failure;
+use crate::terminal::{Failure, TlsOptions, shell_word};
 
 /// Writes a new token to `path`, which must not exist, and returns its hash.
 pub(crate) fn create_admin_token(path: &Path) -> Result<TokenHash, Failure> {
@@ -35,6 +35,12 @@ impl Directory {
     /// The file of the administrator's token.
     pub(crate) fn admin_token_file(&self) -> PathBuf {
         self.client_dir(ADMIN).join("token")
+    }
+
+    /// The flags with which the administrator connects.
+    pub(crate) fn admin_flags(&self) -> String {
+        let tls = TlsOptions { ca: self.client_options(ADMIN).ca, ..TlsOptions::default() };
+        format!("{tls} --token-file {}", shell_word(&self.admin_token_file().to_string_lossy()))
     }
 
     /// Returns the hash of the administrator's token, or `None` if its file was removed.

@@ -134,9 +134,8 @@ impl Directory {
         ];
         match listener {
             Endpoint::Internal => keys.push(("client_ca", file("brokers-ca.pem"))),
-            // Health probes usually cannot send a certificate.
-            Endpoint::Http => keys.push(("client_auth", "none".to_owned())),
-            // A client may authenticate with a password or a token instead.
+            // A client may authenticate with a password or a token instead, and a health probe
+            // needs no credentials.
             _ => keys.extend([
                 ("client_ca", file("clients-ca.pem")),
                 ("client_auth", "optional".into()),
@@ -180,6 +179,7 @@ impl Directory {
     }
 }
 
-fn is_loopback(host: &str) -> bool {
+/// Whether only this machine can reach `host`.
+pub(crate) fn is_loopback(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

@@ -19,6 +19,7 @@ mod admin_token;
 mod broker;
 mod files;
 mod issue;
+mod kubernetes;
 mod manifest;
 mod rotation;
 #[cfg(test)]
@@ -34,9 +35,10 @@ use tidelog_auth::token::TokenHash;
 use tidelog_tls::{Authority, IssueError, KeyFiles};
 
 pub(crate) use self::admin_token::{create_admin_token, security_section};
-pub(crate) use self::broker::BrokerSpec;
+pub(crate) use self::broker::{BrokerSpec, is_loopback};
 use self::files::Files;
 pub(crate) use self::issue::{client_name, principal};
+pub(crate) use self::kubernetes::Namespace;
 use self::manifest::{Manifest, Rotation};
 pub(crate) use self::rotation::Step;
 use crate::terminal::{Failure, TlsOptions};

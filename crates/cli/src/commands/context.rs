@@ -10,7 +10,8 @@ use tidelog_broker::logging::escape_controls;
 
 use crate::terminal::contexts::{Context, Contexts, path};
 use crate::terminal::{
-    Column, Failure, Globals, Page, Target, TlsOptions, address, confirm_local, or_dash, warn,
+    Column, CredentialOptions, Failure, Globals, Page, Target, TlsOptions, address, confirm_local,
+    or_dash, warn,
 };
 
 /// The maximum length of a context name.
@@ -38,7 +39,8 @@ pub(crate) enum ContextCommand {
 /// Arguments of `context add`.
 #[derive(Args, Debug)]
 #[command(after_help = "Pass the brokers with -b: tidelog context add staging -b 10.0.0.1:7071. \
-    The context also saves --tls, --tls-ca, --tls-cert and --tls-key")]
+    The context also saves the TLS options, --user, and the paths in --token-file and \
+    --password-file. It sends these credentials only to the brokers that it lists.")]
 pub(crate) struct AddArgs {
     /// Name of the context: a-z A-Z 0-9 . _ -
     #[arg(value_parser = name)]
@@ -72,6 +74,9 @@ struct View {
     /// The TLS options, unless the connection uses plaintext.
     #[serde(skip_serializing_if = "Option::is_none")]
     tls: Option<TlsOptions>,
+    /// Where the credentials are, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    credentials: Option<CredentialOptions>,
     /// What selected this cluster. Only set by `context show` without a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     chosen_by: Option<String>,
@@ -112,6 +117,7 @@ fn show_target(globals: &Globals) -> Result<ExitCode, Failure> {
         bootstrap: target.bootstrap,
         cluster: target.cluster,
         tls: target.tls,
+        credentials: target.credentials,
         chosen_by: Some(target.source.to_string()),
     };
     globals.output().item("context", &view, |_| view.page())?;
@@ -135,9 +141,10 @@ impl Store {
             return Err(Failure::usage("a context needs at least one bootstrap broker")
                 .next_step("name one or more with -b HOST:PORT"));
         }
-        let tls = TlsOptions::resolve(|name| std::env::var_os(name), None)?;
+        let tls = TlsOptions::resolve(&globals.tls, |name| std::env::var_os(name), None)?;
         let tls = tls.map(TlsOptions::absolute).transpose()?;
-        let context = Context { bootstrap: address::normalize(&globals.bootstrap)?, cluster, tls };
+        let bootstrap = address::normalize(&globals.bootstrap)?;
+        let context = Context { bootstrap, cluster, tls, credentials: credentials(globals)? };
         self.contexts.by_name.insert(name.clone(), context);
         let first = self.contexts.current.is_none();
         if first {
@@ -211,6 +218,7 @@ impl Store {
             bootstrap: context.bootstrap.clone(),
             cluster: context.cluster.clone(),
             tls: context.tls.clone(),
+            credentials: context.credentials.clone(),
             chosen_by: None,
         }
     }
@@ -233,11 +241,24 @@ impl View {
             ("bootstrap", Some(self.bootstrap.join(","))),
             ("cluster", self.cluster.clone()),
             ("tls", self.tls.as_ref().map(ToString::to_string)),
+            ("credentials", self.credentials.as_ref().map(ToString::to_string)),
             ("chosen by", self.chosen_by.clone()),
         ];
         Page::new()
             .properties(properties.into_iter().filter_map(|(name, value)| Some((name, value?))))
     }
+}
+
+/// Returns the credentials that a new context saves.
+fn credentials(globals: &Globals) -> Result<Option<CredentialOptions>, Failure> {
+    let options =
+        CredentialOptions::resolve(&globals.credentials, |name| std::env::var_os(name), None)?;
+    let Some(options) = options else { return Ok(None) };
+    if let Some(variable) = options.variable {
+        let advice = "a context holds only paths, so pass --token-file or --password-file";
+        warn(globals.color(), &format!("not saving {variable}: {advice}"));
+    }
+    options.for_context()
 }
 
 /// Prints a status message on stderr, since stdout is reserved for results.

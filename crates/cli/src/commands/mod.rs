@@ -1,5 +1,6 @@
 //! One module per command. Each defines its own arguments and a function that runs it.
 
+pub(crate) mod acl;
 pub(crate) mod apply;
 pub mod backup;
 pub(crate) mod cluster;
@@ -12,8 +13,11 @@ pub(crate) mod group;
 pub(crate) mod man;
 pub(crate) mod partition;
 pub(crate) mod produce;
+pub(crate) mod quota;
 pub(crate) mod security;
 pub(crate) mod server;
 pub(crate) mod tail;
+pub(crate) mod token;
 pub(crate) mod topic;
+pub(crate) mod user;
 pub(crate) mod version;

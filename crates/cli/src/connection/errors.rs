@@ -1,7 +1,7 @@
 //! Turns client errors into messages with a suggested next step.
 
 use tidelog_broker::config::{DURATION_UNITS, SIZE_UNITS};
-use tidelog_client::{Error, ErrorCode};
+use tidelog_client::{ConnectFailure, Error, ErrorCode};
 
 use crate::terminal::{Failure, chain};
 
@@ -45,28 +45,41 @@ fn units(refusal: &str) -> Option<&'static str> {
     }
 }
 
-/// Names the flag that fixes a TLS failure. These failures have no error codes, only messages.
-pub(crate) fn tls_hint(message: &str) -> Option<&'static str> {
-    const HINTS: [(&str, &str); 8] = [
-        ("requires TLS", "pass --tls, or --tls-ca FILE if the cluster has its own CA"),
-        ("requires a client certificate", "pass --tls-cert FILE and --tls-key FILE"),
-        ("our certificate", "pass a certificate of this cluster with --tls-cert and --tls-key"),
-        ("not signed by a trusted CA", "pass the cluster's CA with --tls-ca FILE"),
-        ("is not valid for host", "pass -b with a host that the certificate names, or reissue it"),
-        ("the broker's certificate", "check the broker's certificate with `tidelog doctor`"),
-        ("does not use TLS", "check the port, or remove --tls and the other TLS options"),
-        (
-            "TLS handshake",
-            "check that the port uses TLS, or remove --tls and the other TLS options",
-        ),
-    ];
-    let hint = HINTS.iter().find(|(words, _)| message.contains("TLS") && message.contains(words));
-    hint.map(|(_, hint)| *hint)
+/// Names the flag that fixes a failure of TLS or authentication.
+fn connect_hint(failure: ConnectFailure) -> Option<&'static str> {
+    Some(match failure {
+        ConnectFailure::TlsRequired | ConnectFailure::CredentialsNeedTls => {
+            "pass --tls, or --tls-ca FILE if the cluster has its own CA"
+        }
+        ConnectFailure::ClientCertificateRequired => "pass --tls-cert FILE and --tls-key FILE",
+        ConnectFailure::ClientCertificateRejected => {
+            "pass a certificate of this cluster with --tls-cert and --tls-key"
+        }
+        ConnectFailure::UntrustedCa => "pass the cluster's CA with --tls-ca FILE",
+        ConnectFailure::WrongHost => {
+            "pass -b with a host that the certificate names, or reissue it"
+        }
+        ConnectFailure::InvalidBrokerCertificate => {
+            "check the broker's certificate with `tidelog doctor`"
+        }
+        ConnectFailure::TlsNotOffered => {
+            "check the port, or remove --tls and the other TLS options"
+        }
+        ConnectFailure::Handshake => {
+            "check that the port uses TLS, or remove --tls and the other TLS options"
+        }
+        ConnectFailure::UnusableCredentials => "see which are set: tidelog context show",
+        ConnectFailure::Unauthenticated => {
+            "pass valid credentials with --token-file FILE or --user NAME; see which are set: \
+             tidelog context show"
+        }
+        _ => return None,
+    })
 }
 
 /// Suggests what the user can do about an error.
 fn next_step(error: &Error) -> Option<String> {
-    if let Some(hint) = tls_hint(&error.to_string()) {
+    if let Some(hint) = error.connect_failure().and_then(connect_hint) {
         return Some(hint.to_owned());
     }
     let step = match error {
@@ -118,6 +131,14 @@ fn next_step(error: &Error) -> Option<String> {
             }
             ErrorCode::FencedInstanceId => "give each consumer a unique instance id",
             ErrorCode::ResourceExhausted => "try again in a moment",
+            ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::ClusterAuthorizationFailed => {
+                "an administrator can allow it with `tidelog acl grant`; see who you are: tidelog \
+                 user whoami"
+            }
+            ErrorCode::SecurityDisabled => "see the next step: tidelog security status",
+            ErrorCode::QuotaExceeded => "try again later, or see the limits: tidelog quota list",
             _ => return None,
         },
     };

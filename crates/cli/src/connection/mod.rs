@@ -3,22 +3,44 @@
 mod errors;
 pub(crate) mod offsets;
 mod topics;
+mod unconfirmed;
 
 use std::sync::Once;
 use std::time::Duration;
 
-use tidelog_client::{Client, Error};
+use tidelog_client::{Client, ClientBuilder, Error};
 
-pub(crate) use errors::tls_hint;
 pub(crate) use topics::{
     broker_addresses, limits, partition_count, replicas, select_partitions, unknown_partition,
 };
+pub(crate) use unconfirmed::warn_unconfirmed;
 
-use crate::terminal::{Exit, Failure, Globals, Target, warn};
+use crate::terminal::{Exit, Failure, Globals, Login, Target, TlsOptions, warn};
 
 /// The timeout for the first connection to the cluster. It is short so that a mistyped address, the
 /// most likely cause of a failure, is reported quickly.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How a client secures its connections and authenticates. The default is anonymous plaintext.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Access {
+    pub(crate) tls: Option<TlsOptions>,
+    pub(crate) login: Option<Login>,
+}
+
+impl Access {
+    /// Returns the access to `target`, and reads its secret.
+    pub(crate) fn to(target: &Target, globals: &Globals) -> Result<Self, Failure> {
+        let login = Login::read(globals, target.credentials.as_ref())?;
+        Ok(Self { tls: target.tls.clone(), login })
+    }
+
+    /// Adds the TLS options and the credentials to a client's settings.
+    pub(crate) fn configure(&self, builder: ClientBuilder) -> ClientBuilder {
+        let builder = self.tls.iter().map(TlsOptions::for_client).fold(builder, ClientBuilder::tls);
+        self.login.iter().map(Login::for_client).fold(builder, ClientBuilder::credentials)
+    }
+}
 
 /// Connects to the cluster selected by the flags, the environment or the context.
 pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
@@ -28,19 +50,18 @@ pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
         .client_id("tidelog-cli")
         .connect_timeout(CONNECT_TIMEOUT.min(within))
         .request_timeout(within);
-    if let Some(cluster) = target.cluster {
+    if let Some(cluster) = &target.cluster {
         builder = builder.cluster(cluster);
     }
-    if let Some(tls) = &target.tls {
-        builder = builder.tls(tls.for_client());
-    }
-    if let Some(warning) = &target.warning {
-        // A benchmark opens many connections.
-        static WARNED: Once = Once::new();
-        WARNED.call_once(|| warn(globals.color(), warning));
-    }
+    // A benchmark opens many connections.
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| target.warnings().for_each(|warning| warn(globals.color(), warning)));
+    let builder = Access::to(&target, globals)?.configure(builder);
     builder.connect().await.map_err(|error| match error {
-        error if tls_hint(&error.to_string()).is_some() => error.into(),
+        Error::Credentials { .. } | Error::CredentialsNeedTls { .. } => {
+            Failure::from(error).exit(Exit::Usage)
+        }
+        error if error.connect_failure().is_some() => error.into(),
         Error::Unreachable { .. } | Error::Unavailable { .. } => Failure::from(error).next_step(
             "start a broker (`tidelog dev` runs three), or pass your brokers' client addresses \
              with -b",

@@ -9,10 +9,13 @@
 //!
 //! [context.staging.tls]
 //! ca = "/etc/tidelog/ca.pem"
+//!
+//! [context.staging.credentials]
+//! token_file = "/home/ada/staging.token"
 //! ```
 //!
 //! The path is `TIDELOG_CONFIG` if set, and otherwise `tidelog/config.toml` in the XDG config
-//! directory.
+//! directory. The file holds the paths of secrets, never the secrets.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -23,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tidelog_broker::config::{expand_home, read_text};
 
-use crate::terminal::{Failure, TlsOptions};
+use crate::terminal::{CredentialOptions, Failure, TlsOptions};
 
 /// A named cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +40,9 @@ pub(crate) struct Context {
     /// The TLS options. Even an empty table turns TLS on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) tls: Option<TlsOptions>,
+    /// Where to find the credentials for these brokers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) credentials: Option<CredentialOptions>,
 }
 
 /// All contexts of a user.
@@ -63,6 +69,13 @@ pub(crate) fn path(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBu
     let directory = set("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
     let directory = directory.or_else(|| set("HOME").map(|home| home.join(".config")))?;
     Some(directory.join("tidelog").join("config.toml"))
+}
+
+/// Makes a path independent of the working directory. Fails if the file cannot be read.
+pub(super) fn saved_path(path: &Path) -> Result<PathBuf, Failure> {
+    // Don't resolve symbolic links: a renewal may point them at new files.
+    let found = std::fs::File::open(path).and_then(|_| std::path::absolute(path));
+    found.map_err(|err| Failure::usage(format!("cannot read {}: {err}", path.display())))
 }
 
 impl Contexts {
@@ -156,7 +169,7 @@ mod tests {
         let mut contexts = Contexts::default();
         for (name, cluster) in [("one", None), ("two", Some("id".to_owned()))] {
             let tls = cluster.as_ref().map(|_| TlsOptions::default());
-            let context = Context { bootstrap: bootstrap.clone(), cluster, tls };
+            let context = Context { bootstrap: bootstrap.clone(), cluster, tls, credentials: None };
             contexts.by_name.insert(name.to_owned(), context);
         }
         contexts.current = Some("two".to_owned());

@@ -8,6 +8,14 @@ use std::process::ExitCode;
 use tidelog_broker::logging::escape_controls;
 use tidelog_types::ErrorCode;
 
+use super::secret::hide_tokens;
+
+/// The exit code for missing or wrong credentials. Like [`DENIED`], it is not a variant of [`Exit`],
+/// because other programs match on all of those.
+const UNAUTHENTICATED: u8 = 5;
+/// The exit code for a missing permission.
+pub(crate) const DENIED: u8 = 6;
+
 /// The non-zero exit codes. Scripts depend on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
@@ -107,6 +115,13 @@ impl Failure {
         self.is(ErrorCode::UnknownTopicOrPartition)
     }
 
+    /// Returns whether the caller lacks a permission.
+    pub(crate) fn is_denied(&self) -> bool {
+        self.is(ErrorCode::TopicAuthorizationFailed)
+            || self.is(ErrorCode::GroupAuthorizationFailed)
+            || self.is(ErrorCode::ClusterAuthorizationFailed)
+    }
+
     /// Returns whether a broker returned `code`.
     pub(crate) fn is(&self, code: ErrorCode) -> bool {
         self.code == Some(code)
@@ -119,8 +134,8 @@ impl Failure {
         self
     }
 
-    /// Returns the lines to print. Control characters are escaped, because messages quote text from
-    /// users and clients.
+    /// Returns the lines to print. Control characters are escaped and tokens are hidden, because
+    /// messages quote text from users and clients.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let own = match &self.next_step {
@@ -128,14 +143,19 @@ impl Failure {
             Some(next_step) => Some(format!("{}; {next_step}", self.message)),
             None => Some(self.message.clone()),
         };
-        let own = own.map(|line| escape_controls(&line).into_owned());
+        let own = own.map(|line| hide_tokens(&escape_controls(&line)));
         own.into_iter().chain(self.more.iter().flat_map(Self::lines)).collect()
     }
 
     /// Returns the process exit code.
     #[must_use]
     pub fn exit_code(&self) -> ExitCode {
-        if self.quiet { ExitCode::SUCCESS } else { self.exit.into() }
+        match self.exit {
+            _ if self.quiet => ExitCode::SUCCESS,
+            Exit::Failed if self.is(ErrorCode::Unauthenticated) => UNAUTHENTICATED.into(),
+            Exit::Failed if self.is_denied() => DENIED.into(),
+            exit => exit.into(),
+        }
     }
 }
 

@@ -1,14 +1,58 @@
 //! The options that apply to every command.
 
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use clap::Args;
 
-use super::{Color, Format, Output, TlsOptions, Zone, parse_duration};
+use super::credentials::CredentialFlags;
+use super::tls::TlsFlags;
+use super::{Color, Format, Output, Zone, parse_duration};
+
+/// All options that apply to every command. It extends [`BasicOptions`], which cannot get new fields
+/// because other programs construct it.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Globals {
+    #[command(flatten)]
+    basic: BasicOptions,
+    #[command(flatten)]
+    pub(crate) tls: TlsFlags,
+    #[command(flatten)]
+    pub(crate) credentials: CredentialFlags,
+}
+
+impl Globals {
+    /// Like [`BasicOptions::cluster_flags`], including the flags for TLS and credentials.
+    pub(crate) fn cluster_flags(&self) -> String {
+        let tls = self.tls.options().map(|tls| format!(" {tls}"));
+        let credentials = self.credentials.options().map(|it| format!(" {it}"));
+        [Some(self.basic.cluster_flags()), tls, credentials].into_iter().flatten().collect()
+    }
+}
+
+impl From<BasicOptions> for Globals {
+    fn from(basic: BasicOptions) -> Self {
+        Self { basic, tls: TlsFlags::default(), credentials: CredentialFlags::default() }
+    }
+}
+
+impl Deref for Globals {
+    type Target = BasicOptions;
+
+    fn deref(&self) -> &BasicOptions {
+        &self.basic
+    }
+}
+
+impl DerefMut for Globals {
+    fn deref_mut(&mut self) -> &mut BasicOptions {
+        &mut self.basic
+    }
+}
 
 /// Options that apply to every command.
 #[derive(Args, Clone, Debug)]
-pub struct Globals {
+pub struct BasicOptions {
     /// Comma-separated bootstrap brokers; the port defaults to 7071. Falls back to
     /// TIDELOG_BOOTSTRAP, then the context, then 127.0.0.1:7071
     #[arg(
@@ -53,7 +97,7 @@ pub struct Globals {
 /// The default for `--timeout`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Globals {
+impl BasicOptions {
     /// Returns the timeout of a single request.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
@@ -67,7 +111,6 @@ impl Globals {
         let flags = [
             (!self.bootstrap.is_empty()).then(|| format!(" -b {}", self.bootstrap.join(","))),
             self.context.as_ref().map(|context| format!(" --context {context}")),
-            TlsOptions::from_flags().map(|tls| format!(" {tls}")),
         ];
         flags.into_iter().flatten().collect()
     }

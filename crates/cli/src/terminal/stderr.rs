@@ -6,6 +6,7 @@ use anstyle::{AnsiColor, Style};
 use tidelog_broker::config::{UnknownVariable, unknown_variables};
 use tidelog_broker::logging::escape_controls;
 
+use super::secret::hide_tokens;
 use super::{Color, Failure};
 
 /// Returns the `TIDELOG_*` environment variables that are set but that Tidelog does not use.
@@ -21,7 +22,7 @@ pub(crate) fn report(failure: &Failure, color: Color) {
 
 /// Prints a warning on stderr.
 pub(crate) fn warn(color: Color, message: &str) {
-    print_labeled("warning", AnsiColor::Yellow, color, &escape_controls(message));
+    print_labeled("warning", AnsiColor::Yellow, color, &hide_tokens(&escape_controls(message)));
 }
 
 fn print_labeled(label: &str, hue: AnsiColor, color: Color, line: &str) {

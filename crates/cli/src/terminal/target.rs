@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use crate::terminal::contexts::{Contexts, path};
-use crate::terminal::{Failure, Globals, TlsOptions, address};
+use crate::terminal::{CredentialOptions, Failure, Globals, TlsOptions, address};
 
 /// The client address of a broker with the default configuration.
 const DEFAULT: &str = "127.0.0.1:7071";
@@ -25,8 +25,12 @@ pub(crate) struct Target {
     pub(crate) source: Source,
     /// The TLS options, or `None` for plaintext.
     pub(crate) tls: Option<TlsOptions>,
+    /// Where to find the credentials, or `None` to send none.
+    pub(crate) credentials: Option<CredentialOptions>,
     /// Why the connection uses plaintext, if the user may expect a context to turn TLS on.
-    pub(crate) warning: Option<String>,
+    tls_warning: Option<String>,
+    /// Why no credentials are sent, if the user may expect those of a context.
+    credentials_warning: Option<String>,
 }
 
 /// The setting that selected the cluster.
@@ -86,34 +90,52 @@ impl Target {
         Self::choose(globals, |name| std::env::var_os(name))
     }
 
+    /// Says which options of a context don't apply, although the user may expect them to.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = &String> {
+        let tls = self.tls_warning.iter().filter(|_| self.tls.is_none());
+        tls.chain(self.credentials_warning.iter().filter(|_| self.credentials.is_none()))
+    }
+
     fn choose(
         globals: &Globals,
         variable: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Self, Failure> {
         let mut target = Self::select(globals, &variable)?;
         if target.context.is_none() {
-            target.inherit_tls(globals, &variable);
+            target.inherit(globals, &variable);
         }
-        target.tls = TlsOptions::resolve(&variable, target.tls)?;
-        target.warning = target.warning.filter(|_| target.tls.is_none());
+        target.tls = TlsOptions::resolve(&globals.tls, &variable, target.tls)?;
+        target.credentials =
+            CredentialOptions::resolve(&globals.credentials, &variable, target.credentials)?;
         Ok(target)
     }
 
     /// Keeps the TLS options of a context whose addresses were overridden, if the user named the
     /// context or one of its brokers. Other addresses probably belong to another cluster.
-    fn inherit_tls(&mut self, globals: &Globals, variable: impl Fn(&str) -> Option<OsString>) {
+    ///
+    /// Keeps its credentials only if it lists every address, because a server that receives a secret
+    /// can use it.
+    fn inherit(&mut self, globals: &Globals, variable: impl Fn(&str) -> Option<OsString>) {
         let named = globals.context.clone().or_else(|| text(&variable, CONTEXT).ok().flatten());
         let contexts = path(&variable).and_then(|file| Contexts::read(&file).ok());
         let contexts = contexts.unwrap_or_default();
         let Some(name) = named.as_deref().or(contexts.current.as_deref()) else { return };
         let Ok(context) = Self::of(&contexts, name.trim(), self.source) else {
-            self.warning = Some(format!("connecting in plaintext: cannot read context {name}"));
+            self.tls_warning = Some(format!("connecting in plaintext: cannot read context {name}"));
             return;
         };
         if named.is_some() || self.bootstrap.iter().any(|it| context.bootstrap.contains(it)) {
             self.tls = context.tls;
+            match self.bootstrap.iter().find(|it| !context.bootstrap.contains(it)) {
+                None => self.credentials = context.credentials,
+                Some(other) => {
+                    self.credentials_warning = context.credentials.map(|_| {
+                        format!("not sending the credentials of context {name}, which does not list {other}")
+                    });
+                }
+            }
         } else if context.tls.is_some() {
-            self.warning = Some(format!(
+            self.tls_warning = Some(format!(
                 "connecting in plaintext, because {} overrides context {name}; add --context \
                  {name} to use its TLS options",
                 self.source
@@ -126,7 +148,16 @@ impl Target {
         variable: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Self, Failure> {
         let plain = |bootstrap: Vec<String>, source| {
-            Ok(Self { bootstrap, cluster: None, context: None, source, tls: None, warning: None })
+            Ok(Self {
+                bootstrap,
+                cluster: None,
+                context: None,
+                source,
+                tls: None,
+                credentials: None,
+                tls_warning: None,
+                credentials_warning: None,
+            })
         };
         if !globals.bootstrap.is_empty() {
             return plain(address::normalize(&globals.bootstrap)?, Source::BootstrapFlag);
@@ -165,7 +196,9 @@ impl Target {
             context: Some(name.to_owned()),
             source,
             tls: context.tls.clone(),
-            warning: None,
+            credentials: context.credentials.clone(),
+            tls_warning: None,
+            credentials_warning: None,
         })
     }
 }
@@ -235,13 +268,35 @@ mod tests {
             globals.context = context.map(str::to_owned);
             let variable = |name: &str| (name == "TIDELOG_CONFIG").then(|| file.clone().into());
             let target = Target::choose(&globals, variable).unwrap();
-            (target.tls.is_some(), target.warning.is_some())
+            (target.tls.is_some(), target.warnings().next().is_some())
         };
         assert_eq!(choose("other:1", Some("home")), (true, false));
         assert_eq!(choose("home:1", None), (true, false));
         assert_eq!(choose("other:1", None), (false, true));
         assert_eq!(choose("other:1", Some("hmoe")), (false, true));
         assert_eq!(choose("other:1", Some("away")), (false, false));
+    }
+
+    #[test]
+    fn the_credentials_of_a_context_go_only_to_its_brokers() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("config.toml");
+        let credentials = "[context.home.credentials]\ntoken_file = \"t\"\n";
+        std::fs::write(&file, format!("{FILE}{credentials}")).unwrap();
+        let choose = |addresses: &[&str], context: Option<&str>| {
+            let mut globals = Globals::for_tests();
+            globals.bootstrap = addresses.iter().map(ToString::to_string).collect();
+            globals.context = context.map(str::to_owned);
+            let variable = |name: &str| (name == "TIDELOG_CONFIG").then(|| file.clone().into());
+            let target = Target::choose(&globals, variable).unwrap();
+            (target.credentials.is_some(), target.warnings().next().is_some())
+        };
+        assert_eq!(choose(&[], None), (true, false));
+        assert_eq!(choose(&["home:1"], None), (true, false));
+        assert_eq!(choose(&["home:1", "other:1"], None), (false, true));
+        assert_eq!(choose(&["other:1"], Some("home")), (false, true));
+        assert_eq!(choose(&["other:1"], None), (false, false));
+        assert_eq!(choose(&[], Some("away")), (false, false));
     }
 
     #[test]

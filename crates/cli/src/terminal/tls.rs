@@ -3,22 +3,18 @@
 use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use tidelog_broker::config::expand_home;
 use tidelog_client::Tls;
 
+use super::contexts::saved_path;
 use super::{Failure, shell_word};
 
 /// The environment variables for `--tls`, `--tls-ca`, `--tls-cert` and `--tls-key`.
 pub(crate) const VARIABLES: [&str; 4] =
     ["TIDELOG_TLS", "TIDELOG_TLS_CA", "TIDELOG_TLS_CERT", "TIDELOG_TLS_KEY"];
-
-/// This process's flags. They are not in `Globals`, because a new field in that public struct would
-/// break the programs that construct it.
-static FLAGS: OnceLock<TlsFlags> = OnceLock::new();
 
 /// The TLS flags, which apply to every command.
 #[derive(Args, Clone, Debug, Default)]
@@ -41,9 +37,10 @@ pub(crate) struct TlsFlags {
 }
 
 impl TlsFlags {
-    /// Makes these the flags of this process. Only the first call has an effect.
-    pub(crate) fn install(self) {
-        FLAGS.get_or_init(|| self);
+    /// Returns the options on the command line, or `None` if there are none.
+    pub(crate) fn options(&self) -> Option<TlsOptions> {
+        let Self { tls, tls_ca, tls_cert, tls_key } = self.clone();
+        TlsOptions { ca: tls_ca, cert: tls_cert, key: tls_key }.if_on(tls)
     }
 }
 
@@ -63,19 +60,14 @@ pub(crate) struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// Returns the options on this process's command line.
-    pub(crate) fn from_flags() -> Option<Self> {
-        let TlsFlags { tls, tls_ca, tls_cert, tls_key } = FLAGS.get()?.clone();
-        Self { ca: tls_ca, cert: tls_cert, key: tls_key }.if_on(tls)
-    }
-
     /// Takes each option from the flags, or else the environment, or else `context`. Any of them can
     /// turn TLS on, and none can turn it off.
     pub(crate) fn resolve(
+        flags: &TlsFlags,
         variable: impl Fn(&str) -> Option<OsString>,
         context: Option<Self>,
     ) -> Result<Option<Self>, Failure> {
-        let layers = [Self::from_flags(), Self::from_variables(variable)?, context];
+        let layers = [flags.options(), Self::from_variables(variable)?, context];
         let merged = layers.into_iter().flatten().reduce(|first, second| Self {
             ca: first.ca.or(second.ca),
             cert: first.cert.or(second.cert),
@@ -116,10 +108,7 @@ impl TlsOptions {
     /// Makes the paths independent of the working directory. Fails if a file cannot be read.
     pub(crate) fn absolute(mut self) -> Result<Self, Failure> {
         for path in [&mut self.ca, &mut self.cert, &mut self.key].into_iter().flatten() {
-            // Don't resolve symbolic links: a renewal may point them at new files.
-            let found = std::fs::File::open(&*path).and_then(|_| std::path::absolute(&*path));
-            *path = found
-                .map_err(|err| Failure::usage(format!("cannot read {}: {err}", path.display())))?;
+            *path = saved_path(path)?;
         }
         Ok(self)
     }
@@ -157,7 +146,7 @@ mod tests {
 
     fn resolve(set: &[(&str, &str)], context: Option<TlsOptions>) -> String {
         let variable = |name: &str| set.iter().find(|it| it.0 == name).map(|it| it.1.into());
-        match TlsOptions::resolve(variable, context) {
+        match TlsOptions::resolve(&TlsFlags::default(), variable, context) {
             Ok(options) => options.map_or("plaintext".to_owned(), |it| it.to_string()),
             Err(failure) => failure.to_string(),
         }

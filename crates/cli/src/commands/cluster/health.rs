@@ -8,8 +8,8 @@ use clap::Args;
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::admin::{Health, HealthStatus};
-use tidelog_types::{Timestamp, TopicPartition};
-use tokio::time::sleep;
+use tidelog_types::{BrokerId, Timestamp, TopicPartition};
+use tokio::time::{sleep, timeout};
 
 use super::outage::Outage;
 use crate::connection::connect;
@@ -18,6 +18,8 @@ use crate::terminal::{Exit, Failure, Globals, Interrupt, Output, Page, Zone};
 
 /// How often `--watch` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the broker's warnings may delay the report.
+const WARNINGS_TIMEOUT: Duration = Duration::from_secs(1);
 const KIND: &str = "cluster.health";
 /// The maximum number of partitions named in text output. JSON lists all that the broker returns.
 const NAMES_MAX: usize = 10;
@@ -56,6 +58,8 @@ pub(crate) struct HealthView {
     under_replicated_count: u32,
     leaderless: Vec<String>,
     under_replicated: Vec<String>,
+    /// Problems that don't affect the status, such as a listener that admits anyone.
+    warnings: Vec<String>,
 }
 
 /// Broker `from` cannot connect to broker `to`, although the opposite direction works.
@@ -110,7 +114,16 @@ async fn refresh(globals: &Globals, client: &mut Option<Client>) -> Result<Healt
 
 /// Fetches the cluster's health.
 pub(crate) async fn fetch(client: &Client) -> Result<HealthView, Failure> {
-    Ok(client.admin().health().await?.into())
+    let health = client.admin().health().await?;
+    let warnings = timeout(WARNINGS_TIMEOUT, warnings(client, health.answered_by)).await;
+    Ok(HealthView { warnings: warnings.ok().flatten().unwrap_or_default(), ..health.into() })
+}
+
+/// Returns `None` if the broker is too old to have warnings, or the caller may not see them.
+async fn warnings(client: &Client, id: BrokerId) -> Option<Vec<String>> {
+    let brokers = client.admin().cluster().await.ok()?.brokers;
+    let broker = brokers.into_iter().find(|broker| broker.id == id)?;
+    Some(client.security().describe_at(&broker.address).await.ok()?.warnings)
 }
 
 impl From<Health> for HealthView {
@@ -141,6 +154,7 @@ impl From<Health> for HealthView {
             under_replicated_count: health.under_replicated_count,
             leaderless: names(&health.leaderless),
             under_replicated: names(&health.under_replicated),
+            warnings: Vec::new(),
         }
     }
 }
@@ -150,10 +164,11 @@ impl HealthView {
         Self { status: "unreachable", summary: failure.to_string(), ..Self::default() }
     }
 
-    /// Compares two reports, ignoring elapsed time and which broker responded.
+    /// Compares two reports, ignoring elapsed time, which broker responded, and its own warnings.
     fn is_equivalent(&self, other: &Self) -> bool {
         let without_timers = |view: &Self| Self {
             answered_by: None,
+            warnings: Vec::new(),
             outages: view.outages.iter().map(Outage::without_timers).collect(),
             ..view.clone()
         };
@@ -181,9 +196,9 @@ impl HealthView {
             .verdict(self.healthy, format!("{}: {}", self.status, self.summary))
             .properties(properties.into_iter().filter(|(_, names)| !names.is_empty()));
         let page = self.one_way_links.iter().fold(page, |page, link| page.sentence(link.line()));
-        self.outages
-            .iter()
-            .fold(page, |page, outage| page.sentence(outage.line(self.rebuild_after_ms, now, zone)))
+        let outages = self.outages.iter().map(|it| it.line(self.rebuild_after_ms, now, zone));
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        outages.chain(warnings).fold(page, Page::sentence)
     }
 }
 

@@ -93,6 +93,9 @@ impl From<ReadError> for Failure {
             ReadError::Gap { .. } | ReadError::Corrupt { .. } => {
                 failure.next_step("this indicates corruption or a bug: check the broker logs")
             }
+            ReadError::Client { partition, source } if source.is_access_denied() => {
+                Self::from(*source).at(|message| format!("{partition} cannot be read: {message}"))
+            }
             _ => failure,
         }
     }

@@ -14,10 +14,10 @@ use super::bundle::Bundle;
 use crate::commands::group::{GroupView, PartitionLag};
 use crate::commands::topic::{TopicView, describe_with_offsets};
 use crate::commands::{cluster, group, partition};
-use crate::connection::{connect, tls_hint};
-use crate::lab::local::{http_get, https_get};
+use crate::connection::{Access, connect};
+use crate::lab::local::http_get_with;
 use crate::terminal::output::{json, json_list};
-use crate::terminal::{Failure, Globals, Target, TlsOptions};
+use crate::terminal::{Failure, Globals, Login, Target, TlsOptions};
 
 /// The timeout for fetching a broker's metrics.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,11 +70,11 @@ pub(super) async fn gather(globals: &Globals, bundle: &mut Bundle) -> Result<(),
     bundle.take(name("raft"), rafts).await?;
     let groups = async { json("debug.groups", &groups(&client).await?) };
     bundle.take(name("groups"), groups).await?;
-    let tls = Target::find(globals)?.tls;
+    let access = Access::to(&Target::find(globals)?, globals)?;
     match client.admin().cluster().await {
         Ok(cluster) => {
             for broker in cluster.brokers {
-                ask_broker(&client, tls.as_ref(), &broker, bundle).await?;
+                ask_broker(&client, &access, &broker, bundle).await?;
             }
             Ok(())
         }
@@ -88,7 +88,7 @@ fn name(part: &str) -> String {
 
 async fn ask_broker(
     client: &Client,
-    tls: Option<&TlsOptions>,
+    access: &Access,
     broker: &BrokerDescription,
     bundle: &mut Bundle,
 ) -> Result<(), Failure> {
@@ -98,7 +98,7 @@ async fn ask_broker(
         Ok(text.into_bytes())
     };
     bundle.take(name("configuration.toml"), configuration).await?;
-    bundle.take(name("metrics.txt"), metrics(client, tls, broker)).await
+    bundle.take(name("metrics.txt"), metrics(client, access, broker)).await
 }
 
 /// Returns the TLS client for a broker's HTTP listener, or `None` to use plaintext.
@@ -123,27 +123,28 @@ async fn http_tls(
 
 async fn metrics(
     client: &Client,
-    tls: Option<&TlsOptions>,
+    access: &Access,
     broker: &BrokerDescription,
 ) -> Result<Vec<u8>, Failure> {
     let http = broker.listeners.iter().find(|listener| listener.name == "http");
     let Some(Listener { host, port, .. }) = http else {
         return Err(Failure::new("the broker does not advertise an HTTP listener"));
     };
-    let failed = |error: std::io::Error| {
-        let failure = Failure::because(format!("GET {host}:{port}/metrics"), &error);
-        tls_hint(&error.to_string()).into_iter().fold(failure, Failure::next_step)
-    };
+    let failed =
+        |error: std::io::Error| Failure::because(format!("GET {host}:{port}/metrics"), &error);
     let found = lookup_host((host.as_str(), *port)).await.map_err(failed)?.next();
     let at: SocketAddr =
         found.ok_or_else(|| Failure::new(format!("{host} did not resolve to any address")))?;
-    let response = match http_tls(client, tls, broker).await? {
-        Some(tls) => https_get(at, &tls, host, "/metrics", METRICS_TIMEOUT).await,
-        None => http_get(at, "/metrics", METRICS_TIMEOUT).await,
-    };
+    let tls = http_tls(client, access.tls.as_ref(), broker).await?;
+    let tls = tls.as_ref().map(|tls| (tls, host.as_str()));
+    let authorization = access.login.as_ref().map(Login::authorization);
+    let response =
+        http_get_with(at, tls, authorization.as_deref(), "/metrics", METRICS_TIMEOUT).await;
     let (status, page) = response.map_err(failed)?;
     match status {
         200 => Ok(page.into_bytes()),
+        401 | 403 => Err(Failure::new(format!("GET {host}:{port}/metrics: status {status}"))
+            .next_step("the HTTP listener needs TLS, and credentials with Describe on Cluster")),
         status => Err(Failure::new(format!("GET {host}:{port}/metrics: status {status}"))),
     }
 }

@@ -10,6 +10,7 @@ mod certificates;
 mod clock;
 mod data_dir;
 mod disk;
+mod exposure;
 mod file_system;
 mod finding;
 mod listeners;
@@ -85,6 +86,7 @@ async fn inspect(config: &Settings) -> Vec<Finding> {
     drop(probe);
     findings.extend(certificates::inspect(config));
     findings.extend(listeners::inspect(config));
+    findings.extend(exposure::inspect(config));
     findings.extend(addresses::inspect(config).await);
     findings.push(peers::inspect(config).await);
     findings.extend(resources::inspect(config));

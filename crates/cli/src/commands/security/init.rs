@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, value_parser};
 
 use super::{DAYS_MAX, Written, quoted, start_command};
-use crate::certificates::{ADMIN, BrokerSpec, DEFAULT_DAYS, DEFAULT_NAME, Directory};
+use crate::certificates::{BrokerSpec, DEFAULT_DAYS, DEFAULT_NAME, Directory, Namespace};
 use crate::terminal::{Failure, shell_word};
 
 /// Arguments of `security init`.
@@ -19,11 +19,16 @@ pub(crate) struct InitArgs {
     #[arg(
         id = "bootstrap",
         long = "brokers",
-        required = true,
+        required_unless_present = "kubernetes",
         value_name = "ID@HOST[:PORT]",
         value_delimiter = ','
     )]
     brokers: Vec<String>,
+    /// Also write secrets.yaml, the Secrets for deploy/kubernetes in this namespace. --brokers then
+    /// takes only ids, and defaults to 1,2,3. On an existing directory, add any new brokers and
+    /// rewrite secrets.yaml
+    #[arg(long, value_name = "NAMESPACE", value_parser = Namespace::parse)]
+    kubernetes: Option<Namespace>,
     /// Name of the cluster in the brokers' certificates: a-z A-Z 0-9 . -
     #[arg(long, value_name = "CLUSTER", default_value = DEFAULT_NAME)]
     name: String,
@@ -42,6 +47,10 @@ pub(super) fn run(args: &InitArgs) -> Result<Written, Failure> {
         text.parse().map_err(|why| Failure::usage(format!("invalid broker {text:?}: {why}")))
     };
     let brokers: Vec<BrokerSpec> = args.brokers.iter().map(parse).collect::<Result<_, _>>()?;
+    if let Some(namespace) = &args.kubernetes {
+        let (directory, lines) = namespace.init(&args.dir, &args.name, &brokers, args.days)?;
+        return Ok(Written::new(directory.root(), lines));
+    }
     let directory = Directory::init(&args.dir, &args.name, &brokers, args.days)?;
     let (root, name) = (directory.root(), directory.name());
     let bootstrap = Vec::from_iter(directory.brokers().map(|(_, address)| address)).join(",");
@@ -52,7 +61,7 @@ pub(super) fn run(args: &InitArgs) -> Result<Written, Failure> {
     ];
     lines.extend(directory.brokers().map(|(id, _)| start_command(&directory.broker_dir(id))));
     lines.push("then connect as the administrator:".to_owned());
-    let (bootstrap, tls) = (shell_word(&bootstrap), directory.client_options(ADMIN));
-    lines.push(format!("  tidelog context add {name} -b {bootstrap} {tls}"));
+    let (bootstrap, flags) = (shell_word(&bootstrap), directory.admin_flags());
+    lines.push(format!("  tidelog context add {name} -b {bootstrap} {flags}"));
     Ok(Written::new(root, lines))
 }

@@ -1,6 +1,7 @@
 //! `tidelog security`: creates a cluster's certificates and admin token, and shows its state.
 
 mod admin_token;
+mod authorization;
 mod init;
 mod issue;
 mod rotate;
@@ -30,7 +31,7 @@ pub(crate) enum SecurityCommand {
     /// Create an administrator's token, and print its hash for the brokers' configuration
     AdminToken(admin_token::AdminTokenArgs),
     /// Show each broker's TLS and authorization modes, and whether it is safe to move to the next mode
-    Status,
+    Status(status::StatusArgs),
 }
 
 /// Runs a `security` subcommand.
@@ -40,7 +41,7 @@ pub(crate) fn run(globals: &Globals, command: SecurityCommand) -> Result<ExitCod
         SecurityCommand::Issue(args) => issue::run(&args)?.print(globals, "security.issue"),
         SecurityCommand::RotateCa(args) => rotate::run(&args)?.print(globals, "security.rotate-ca"),
         SecurityCommand::AdminToken(args) => admin_token::run(globals, &args),
-        SecurityCommand::Status => block_on(status::run(globals)),
+        SecurityCommand::Status(args) => block_on(status::run(globals, &args)),
     }
 }
 

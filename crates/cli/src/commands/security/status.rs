@@ -1,17 +1,22 @@
 //! `tidelog security status`: shows the TLS state of every listener, and judges the next step of a
-//! migration to TLS.
+//! migration to TLS and to enforced ACLs.
 
 use std::process::ExitCode;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, ListenerTls};
 use tidelog_tls::format_time;
 
+use super::authorization::{self, Authorization, NextMode, next_mode};
+use crate::certificates::is_loopback;
 use crate::connection::connect;
-use crate::terminal::{Column, Exit, Failure, Globals, Page, Target, or_dash, plural};
+use crate::terminal::{
+    Column, Exit, Failure, Globals, Page, Target, or_dash, parse_duration, plural,
+};
 
 /// The modes, in the order of a migration.
 const MODES: [&str; 4] = ["off", "accept", "prefer", "require"];
@@ -27,11 +32,21 @@ const COLUMNS: &[Column] = &[
     Column::text("PROBLEM"),
 ];
 
+/// Arguments of `security status`.
+#[derive(Args, Debug)]
+pub(crate) struct StatusArgs {
+    /// Call `enforce` unsafe if it would have denied a request this recently
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
+    within: Duration,
+}
+
 #[derive(Debug, Serialize)]
 struct Status {
     brokers: Vec<BrokerStatus>,
     /// The next step of each listener that does not require TLS on all brokers that reported.
     next_steps: Vec<NextStep>,
+    /// The next authorization mode, unless all brokers that reported enforce ACLs.
+    next_authorization: Option<NextMode>,
 }
 
 #[derive(Debug, Serialize)]
@@ -40,6 +55,7 @@ struct BrokerStatus {
     /// Why the broker's listeners are unknown, if they are.
     problem: Option<String>,
     listeners: Vec<ListenerStatus>,
+    authorization: Authorization,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -62,29 +78,48 @@ struct NextStep {
     obstacles: Vec<String>,
 }
 
-pub(super) async fn run(globals: &Globals) -> Result<ExitCode, Failure> {
+pub(super) async fn run(globals: &Globals, args: &StatusArgs) -> Result<ExitCode, Failure> {
     let uses_tls = Target::find(globals)?.tls.is_some();
     let client = connect(globals).await?;
     let cluster = client.admin().cluster().await?;
     let brokers = join_all(cluster.brokers.iter().map(|broker| ask(&client, broker))).await;
+    let brokers = brokers.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let next_authorization = next_mode(&authorizations(&brokers), args.within);
     let next_steps = LISTENERS.iter().filter_map(|name| next_step(name, &brokers)).collect();
-    let status = Status { brokers, next_steps };
-    globals.output().item("security.status", &status, |_| status.page(uses_tls))?;
-    let is_safe = status.brokers.iter().all(|broker| broker.problem.is_none())
+    let status = Status { brokers, next_steps, next_authorization };
+    globals.output().item("security.status", &status, |_| {
+        let (brokers, next) = (authorizations(&status.brokers), status.next_authorization.as_ref());
+        authorization::describe(status.page(uses_tls), &brokers, next)
+    })?;
+    let is_safe = status
+        .brokers
+        .iter()
+        .all(|broker| broker.problem.is_none() && broker.authorization.is_known())
+        && status.next_authorization.iter().all(|next| next.safe)
         && status.next_steps.iter().all(|step| step.safe);
     Ok(if is_safe { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
 }
 
-async fn ask(client: &Client, broker: &BrokerDescription) -> BrokerStatus {
+fn authorizations(brokers: &[BrokerStatus]) -> Vec<&Authorization> {
+    brokers.iter().map(|broker| &broker.authorization).collect()
+}
+
+/// Fails only if the caller may not see the broker's state.
+async fn ask(client: &Client, broker: &BrokerDescription) -> Result<BrokerStatus, Failure> {
     let (listeners, problem) = match client.admin().tls_at(&broker.address).await {
         Ok(listeners) if listeners.is_empty() => {
             (listeners, Some("this version does not support TLS: upgrade it".to_owned()))
         }
         Ok(listeners) => (listeners, None),
+        Err(error) if error.is_access_denied() => return Err(error.into()),
         Err(error) => (Vec::new(), Some(error.to_string())),
     };
+    let can_enforce = listeners.iter().any(|it| it.listener == "internal" && it.mode == "require")
+        || broker.listeners.iter().any(|it| it.name == "internal" && is_loopback(&it.host));
+    let described = client.security().describe_at(&broker.address).await;
+    let authorization = Authorization::new(broker.id.0, can_enforce, described);
     let listeners = listeners.into_iter().map(ListenerStatus::from).collect();
-    BrokerStatus { id: broker.id.0, problem, listeners }
+    Ok(BrokerStatus { id: broker.id.0, problem, listeners, authorization })
 }
 
 /// Returns `None` if the listener requires TLS on every broker that reported it.
@@ -192,7 +227,12 @@ mod tests {
             plaintext_connections: Some(plaintext),
             ..ListenerStatus::default()
         };
-        BrokerStatus { id, problem: None, listeners: vec![listener] }
+        BrokerStatus {
+            id,
+            problem: None,
+            listeners: vec![listener],
+            authorization: Authorization::default(),
+        }
     }
 
     fn judge(brokers: &[BrokerStatus]) -> Option<(&'static str, bool)> {
@@ -213,7 +253,11 @@ mod tests {
     #[test]
     fn plaintext_connections_unknown_brokers_and_bad_files_make_a_step_unsafe() {
         assert_eq!(judge(&[broker(1, "prefer", 1)]), Some(("require", false)));
-        let down = BrokerStatus { id: 2, problem: Some("down".to_owned()), listeners: Vec::new() };
+        let down = BrokerStatus {
+            problem: Some("down".to_owned()),
+            listeners: Vec::new(),
+            ..broker(2, "off", 0)
+        };
         assert_eq!(judge(&[broker(1, "accept", 0), down]), Some(("prefer", false)));
         let mut broken = broker(1, "accept", 0);
         broken.listeners[0].reload_problem = Some("truncated".to_owned());

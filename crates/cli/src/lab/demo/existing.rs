@@ -13,10 +13,10 @@ use super::load::{Load, LoadSetup, in_flight_max};
 use super::report::{Report, Shape};
 use super::verifier::run_verifier;
 use super::{Args, Error, PARTITIONS, audit_failed, failed, kept, print};
-use crate::connection::connect;
+use crate::connection::{Access, connect};
 use crate::lab::local::WorkDir;
 use crate::terminal::progress::Step;
-use crate::terminal::{Failure, Globals, Interrupt, Target, TlsOptions};
+use crate::terminal::{Failure, Globals, Interrupt, Target};
 
 /// How long to wait for the new topic to elect its leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,7 +29,8 @@ pub(super) async fn run(globals: &Globals, args: &Args) -> Result<ExitCode, Fail
     let target = Target::find(globals)?;
     let client = connect(globals).await?;
     let name = create(&client, args).await?;
-    let scenario = run_scenario(&client, target, &name, args, work_dir.path());
+    let access = Access::to(&target, globals)?;
+    let scenario = run_scenario(&client, target.bootstrap, &access, &name, args, work_dir.path());
     let result = interrupt.race(scenario).await.map(|result| result.map_err(failed));
     if let Some(Ok(report)) = &result {
         print(globals, report);
@@ -82,7 +83,8 @@ fn new_name() -> TopicName {
 /// Produces the orders, reads them back and audits them.
 async fn run_scenario(
     client: &Client,
-    Target { bootstrap, tls, .. }: Target,
+    bootstrap: Vec<String>,
+    access: &Access,
     name: &TopicName,
     args: &Args,
     dir: &Path,
@@ -110,12 +112,12 @@ async fn run_scenario(
         dir: dir.to_owned(),
     };
     let step = Step::new("producing", args.records);
-    let mut load = Load::start_with_tls(load, tls.as_ref().map(TlsOptions::for_client)).await?;
+    let mut load = Load::start_with(load, |builder| access.configure(builder)).await?;
     let stats = Arc::clone(load.stats());
     (0..shape.partitions).for_each(|partition| stats.watch(partition));
     load.join_with_progress(step).await?;
     let binary = std::env::current_exe().map_err(Error::at("find", Path::new("this binary")))?;
-    let verdict = run_verifier(args, &binary, &bootstrap, tls.as_ref(), name.as_str(), dir).await?;
+    let verdict = run_verifier(args, &binary, &bootstrap, access, name.as_str(), dir).await?;
     let pauses = (0..shape.partitions).map(|partition| stats.longest_pause(partition));
     let pause = pauses.max().unwrap_or_default();
     Ok(Report::new(verdict, &stats, pause, seed, shape))

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tidelog_client::{Client, PartitionId, ProduceError, Producer, Record, RecordMetadata, Tls};
+use tidelog_client::{
+    Client, ClientBuilder, PartitionId, ProduceError, Producer, Record, RecordMetadata, Tls,
+};
 use tokio::task::JoinSet;
 
 use super::order::Orders;
@@ -78,10 +80,19 @@ impl Load {
     /// # Errors
     /// Fails if a producer cannot connect or an ack file cannot be created.
     pub async fn start_with_tls(setup: LoadSetup, tls: Option<Tls>) -> Result<Self, Error> {
+        Self::start_with(setup, |builder| tls.clone().into_iter().fold(builder, ClientBuilder::tls))
+            .await
+    }
+
+    /// Like [`Load::start`], but `configure` adds to the settings of each producer's client.
+    pub(super) async fn start_with(
+        setup: LoadSetup,
+        configure: impl Fn(ClientBuilder) -> ClientBuilder,
+    ) -> Result<Self, Error> {
         let mut connected = Vec::new();
         for number in 0..setup.producers {
-            let client_id = format!("orders-{number}");
-            let client = connect_with_tls(&setup.bootstrap, &client_id, tls.clone()).await?;
+            let builder = Client::builder(&setup.bootstrap).client_id(format!("orders-{number}"));
+            let client = configure(builder).connect().await?;
             connected.push((number, client.producer().build().await?));
         }
         // Start the clock only once all producers are connected, so that they start together.

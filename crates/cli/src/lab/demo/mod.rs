@@ -27,8 +27,9 @@ pub use scenario::leader_now;
 pub use stats::LoadStats;
 use tidelog_types::TopicName;
 
+use crate::connection::Access;
 use crate::lab::local::WorkDir;
-use crate::terminal::{Failure, Globals, Interrupt, Target, TlsOptions, runtime};
+use crate::terminal::{CredentialOptions, Failure, Globals, Interrupt, Login, Target, runtime};
 
 #[expect(deprecated, reason = "keeps the old name at its old path")]
 pub use crate::deprecated::Tide;
@@ -79,7 +80,12 @@ pub struct Args {
 ///
 /// # Errors
 /// Fails if the demo cannot finish or the audit fails.
-pub fn run(globals: &Globals, args: Args) -> Result<ExitCode, Failure> {
+pub fn run(globals: &crate::args::Globals, args: Args) -> Result<ExitCode, Failure> {
+    run_command(&globals.clone().into(), args)
+}
+
+/// Like [`run`], with the flags for TLS and credentials.
+pub(crate) fn run_command(globals: &Globals, args: Args) -> Result<ExitCode, Failure> {
     let runtime = runtime::server(None)?;
     if let Some(dir) = &args.read_back {
         return runtime.block_on(run_read_back(globals, &args, dir));
@@ -111,7 +117,8 @@ impl Args {
         let of_a_cluster = [
             ("--bootstrap", !globals.bootstrap.is_empty()),
             ("--context", globals.context.is_some()),
-            ("--tls", TlsOptions::from_flags().is_some()),
+            ("--tls", globals.tls.options().is_some()),
+            ("--token-file or --user", globals.credentials.options().is_some()),
         ];
         if let Some((flag, _)) = of_a_cluster.iter().find(|(_, given)| *given) {
             let failure = Failure::usage(format!(
@@ -162,8 +169,14 @@ async fn run_read_back(
     args: &Args,
     dir: &std::path::Path,
 ) -> Result<ExitCode, Failure> {
-    let verdict =
-        verifier::read_back(&Target::find(globals)?.bootstrap, args, dir).await.map_err(failed)?;
+    // Use only what the parent passed. A context does not apply to the demo's own brokers.
+    let credentials =
+        CredentialOptions::resolve(&globals.credentials, |name| std::env::var_os(name), None)?;
+    let access =
+        Access { tls: globals.tls.options(), login: Login::read(globals, credentials.as_ref())? };
+    let verdict = verifier::read_back(&Target::find(globals)?.bootstrap, &access, args, dir)
+        .await
+        .map_err(failed)?;
     println!("{}", serde_json::to_string(&verdict).expect("a verdict serializes to JSON"));
     Ok(ExitCode::SUCCESS)
 }

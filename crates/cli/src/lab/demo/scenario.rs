@@ -13,6 +13,7 @@ use super::report::{Kill, Report, Shape};
 use super::syncs::SyncWatch;
 use super::verifier::run_verifier;
 use super::{Args, BROKERS, Error, PARTITIONS, TOPIC};
+use crate::connection::Access;
 use crate::lab::local::{LocalCluster, Setup};
 use crate::terminal::progress::Step;
 use crate::terminal::thousands;
@@ -61,7 +62,9 @@ pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Erro
     cluster.kill_all()?;
     cluster.start_all()?;
     cluster.ready(READY_TIMEOUT).await?;
-    let verdict = run_verifier(args, &setup.binary, &cluster.bootstrap(), None, TOPIC, dir).await?;
+    let verdict =
+        run_verifier(args, &setup.binary, &cluster.bootstrap(), &Access::default(), TOPIC, dir)
+            .await?;
 
     let shape = Shape {
         brokers: BROKERS,

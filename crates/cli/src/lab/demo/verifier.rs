@@ -3,29 +3,32 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::load::connect_with_tls;
+use tidelog_client::Client;
+
 use super::read_back::{ledger_of, read_all};
 use super::{Args, Error, TOPIC};
+use crate::connection::Access;
 use crate::lab::audit::Verdict;
 use crate::terminal::progress::Step;
-use crate::terminal::{TlsOptions, tls};
+use crate::terminal::{Login, TlsOptions, credentials, tls};
 
 /// Runs this binary again to read the topic and compare it with the acks in `dir`.
 pub(super) async fn run_verifier(
     args: &Args,
     binary: &Path,
     bootstrap: &[String],
-    options: Option<&TlsOptions>,
+    access: &Access,
     topic: &str,
     dir: &Path,
 ) -> Result<Verdict, Error> {
     let mut command = Command::new(binary);
-    for name in tls::VARIABLES {
+    for name in tls::VARIABLES.into_iter().chain(credentials::VARIABLES) {
         command.env_remove(name);
     }
     command
         .args(["demo", "--bootstrap", &bootstrap.join(",")])
-        .args(options.map(TlsOptions::arguments).unwrap_or_default())
+        .args(access.tls.iter().flat_map(TlsOptions::arguments))
+        .envs(access.login.iter().flat_map(Login::variables))
         .args(["--topic", topic])
         .args(["--records", &args.records.to_string()])
         .args(["--producers", &args.producers.to_string()])
@@ -45,12 +48,12 @@ pub(super) async fn run_verifier(
 /// The entry point of the verification process: reads the topic and audits it against the acks.
 pub(super) async fn read_back(
     bootstrap: &[String],
+    access: &Access,
     args: &Args,
     dir: &Path,
 ) -> Result<Verdict, Error> {
-    // Use only the flags from the parent. A context does not apply to the demo's own brokers.
-    let tls = TlsOptions::from_flags().map(|options| options.for_client());
-    let client = connect_with_tls(bootstrap, "demo-read-back", tls).await?;
+    let client =
+        access.configure(Client::builder(bootstrap)).client_id("demo-read-back").connect().await?;
     let mut step = Step::new("reading", args.records);
     let seen = |count| step.reach(count);
     let (mut ledger, orders) = ledger_of(dir, args.producers)?;

@@ -18,20 +18,27 @@ const RESPONSE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// # Errors
 /// Fails if the connection fails, the request times out, or the response is not HTTP.
 pub async fn http_get(at: SocketAddr, path: &str, within: Duration) -> io::Result<(u16, String)> {
-    finish(within, async { exchange(TcpStream::connect(at).await?, at, path).await }).await
+    http_get_with(at, None, None, path, within).await
 }
 
-/// Like [`http_get`], over TLS. The server's certificate must be valid for `host`.
-pub(crate) async fn https_get(
+/// Like [`http_get`], with TLS to the named host, and with an `Authorization` header. That is only
+/// sent over TLS or to a loopback address.
+pub(crate) async fn http_get_with(
     at: SocketAddr,
-    tls: &ClientTls,
-    host: &str,
+    tls: Option<(&ClientTls, &str)>,
+    authorization: Option<&str>,
     path: &str,
     within: Duration,
 ) -> io::Result<(u16, String)> {
+    let authorization = authorization.filter(|_| tls.is_some() || at.ip().is_loopback());
+    let header = authorization.map(|it| format!("Authorization: {it}\r\n")).unwrap_or_default();
+    let request = format!("GET {path} HTTP/1.0\r\nHost: {at}\r\n{header}\r\n");
     let response = async {
-        let stream = tls.connect(host, TcpStream::connect(at).await?).await?;
-        exchange(stream, at, path).await
+        let stream = TcpStream::connect(at).await?;
+        match tls {
+            Some((tls, host)) => exchange(tls.connect(host, stream).await?, &request).await,
+            None => exchange(stream, &request).await,
+        }
     };
     finish(within, response).await
 }
@@ -49,10 +56,8 @@ async fn finish(
 
 async fn exchange(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    at: SocketAddr,
-    path: &str,
+    request: &str,
 ) -> io::Result<Vec<u8>> {
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {at}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
     let mut response = Vec::new();

@@ -28,7 +28,7 @@ pub(crate) use dev::DevCommand;
 pub use dev::{DevArgs, dev};
 pub use error::Error;
 pub use http::http_get;
-pub(crate) use http::https_get;
+pub(crate) use http::http_get_with;
 pub use metrics::Scraper;
 pub use parent::parent_watch;
 pub use ports::free_ports;

@@ -10,7 +10,7 @@ use super::{Broker, LocalCluster};
 use crate::certificates::{
     ADMIN, BrokerSpec, DEFAULT_DAYS, Directory, create_admin_token, security_section,
 };
-use crate::terminal::{Failure, TlsOptions};
+use crate::terminal::Failure;
 
 /// A restart renews the certificates that expire within this time.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -18,7 +18,7 @@ const RENEWAL_MARGIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// How clients connect to a secure cluster.
 pub(super) struct Access {
     /// The options for the command line.
-    pub(super) options: TlsOptions,
+    pub(super) options: String,
     /// The settings for Kafka clients.
     pub(super) kafka: String,
 }
@@ -44,7 +44,7 @@ pub(super) fn secure(cluster: &LocalCluster, root: &Path) -> Result<Access, Fail
     if needs_renewal(&admin.join("client.pem")) {
         directory.issue_client(ADMIN, None)?;
     }
-    Ok(Access { options: directory.client_options(ADMIN), kafka: kafka_settings(&admin) })
+    Ok(Access { options: directory.admin_flags(), kafka: kafka_settings(&admin) })
 }
 
 fn spec(broker: &Broker) -> BrokerSpec {

@@ -44,6 +44,7 @@ impl Known {
         );
         collect_variables(&Cli::command(), &mut variables);
         variables.extend(crate::terminal::tls::VARIABLES.map(str::to_owned));
+        variables.extend(crate::terminal::credentials::VARIABLES.map(str::to_owned));
         Self { keys, variables }
     }
 
