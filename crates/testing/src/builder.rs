@@ -9,6 +9,7 @@ use tidelog_types::BrokerId;
 use tokio::net::TcpListener;
 
 use crate::running::Running;
+use crate::secrets::Secrets;
 use crate::{BrokerSlot, Cluster, Error};
 
 /// The number of listeners per broker: client, internal, HTTP and Kafka.
@@ -22,11 +23,20 @@ pub struct Builder {
     configure: Vec<fn(&mut Config)>,
     kafka: bool,
     configure_kafka: Vec<fn(&mut KafkaConfig)>,
+    secure: bool,
+    configure_settings: Vec<fn(&mut Settings)>,
 }
 
 impl Default for Builder {
     fn default() -> Self {
-        Self { brokers: 3, configure: Vec::new(), kafka: false, configure_kafka: Vec::new() }
+        Self {
+            brokers: 3,
+            configure: Vec::new(),
+            kafka: false,
+            configure_kafka: Vec::new(),
+            secure: false,
+            configure_settings: Vec::new(),
+        }
     }
 }
 
@@ -57,20 +67,39 @@ impl Builder {
         self.kafka()
     }
 
+    /// Requires TLS on every listener, with certificates from a new CA, and enforces ACLs. Clients
+    /// need [`Cluster::ca_file`], and credentials such as [`Cluster::admin_token`].
+    pub fn secure(mut self) -> Self {
+        self.secure = true;
+        self
+    }
+
+    /// Like [`Builder::configure`], but can also change the TLS and security settings. It runs
+    /// last, so it can adjust what [`Builder::secure`] has set.
+    pub fn configure_settings(mut self, change: fn(&mut Settings)) -> Self {
+        self.configure_settings.push(change);
+        self
+    }
+
     /// Starts the brokers, and waits until they are ready to serve requests.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn start(self) -> Result<Cluster, Error> {
         let dir = tempfile::tempdir()?;
+        let secrets = self.secure.then(|| Secrets::create(dir.path())).transpose()?;
         let mut slots = Vec::new();
         for mut config in configs(self.brokers, self.kafka, &dir).await? {
+            if let Some(secrets) = &secrets {
+                secrets.secure(&mut config)?;
+            }
             self.configure.iter().for_each(|change| change(&mut config));
             self.configure_kafka.iter().for_each(|change| change(&mut config.kafka));
+            self.configure_settings.iter().for_each(|change| change(&mut config));
             let running = Some(Running::start(&config).await?);
             slots.push(BrokerSlot { config, running });
         }
-        let cluster = Cluster { slots, _dir: dir };
+        let cluster = Cluster { slots, secrets, _dir: dir };
         for slot in &cluster.slots {
             slot.ready().await?;
         }

@@ -31,22 +31,44 @@
 //! # }
 //! ```
 //!
+//! To test a service with its real permissions, start a secure cluster and create its user:
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use tidelog_client::{Client, Credentials, Tls};
+//!
+//! let cluster = tidelog_testing::Cluster::builder().secure().start().await?;
+//! let connect = |credentials| {
+//!     let tls = Tls::new().ca(cluster.ca_file());
+//!     Client::builder(cluster.bootstrap()).tls(tls).credentials(credentials).connect()
+//! };
+//! let admin = connect(Credentials::token(cluster.admin_token())).await?;
+//! admin.security().create_user("shop", Some("correct horse")).await?;
+//! let shop = connect(Credentials::password("shop", "correct horse")).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! These clusters cannot test durability against power loss: a killed broker's unsynced writes
 //! survive in the operating system's page cache.
 
 mod builder;
 mod running;
+mod secrets;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tidelog_broker::Settings;
+use tidelog_tls::Subject;
 use tokio::time::sleep;
 
 pub use builder::Builder;
+pub use secrets::CertificateFiles;
 
 use running::Running;
+use secrets::Secrets;
 
 /// How long to wait for a started broker to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -77,7 +99,7 @@ pub enum Error {
         /// What the broker is still waiting for before it can serve requests.
         reason: String,
     },
-    /// A port, a directory or a thread could not be allocated.
+    /// A port, a file, a certificate or a thread could not be created.
     #[error("cannot set up the test cluster")]
     Io(#[from] std::io::Error),
 }
@@ -86,6 +108,7 @@ pub enum Error {
 #[derive(Debug)]
 pub struct Cluster {
     slots: Vec<BrokerSlot>,
+    secrets: Option<Secrets>,
     /// The temporary directory with all brokers' data. It is deleted when the cluster is dropped,
     /// after the brokers have stopped.
     _dir: TempDir,
@@ -130,6 +153,36 @@ impl Cluster {
             bind.expect("the Kafka listener is off: call Builder::kafka").to_string()
         };
         self.slots.iter().map(address).collect()
+    }
+
+    /// Returns the PEM file of the CA that clients must trust. The brokers' certificates name only
+    /// the host `127.0.0.1`.
+    ///
+    /// # Panics
+    /// If the cluster was started without [`Builder::secure`].
+    #[must_use]
+    pub fn ca_file(&self) -> &Path {
+        &self.secrets().clients.file
+    }
+
+    /// Returns the token of `User:admin`, to whom ACLs don't apply.
+    ///
+    /// # Panics
+    /// If the cluster was started without [`Builder::secure`].
+    #[must_use]
+    pub fn admin_token(&self) -> &str {
+        self.secrets().admin_token.expose_secret()
+    }
+
+    /// Issues a client certificate that authenticates as `User:CN=NAME`.
+    ///
+    /// # Errors
+    /// If the files cannot be written.
+    ///
+    /// # Panics
+    /// If the cluster was started without [`Builder::secure`].
+    pub fn issue_certificate(&self, name: &str) -> Result<CertificateFiles, Error> {
+        Ok(self.secrets().clients.issue(Subject::Client(name))?)
     }
 
     /// Returns the ids of the running brokers.
@@ -192,6 +245,10 @@ impl Cluster {
                 running.stop(STOP_TIMEOUT).await;
             }
         }
+    }
+
+    fn secrets(&self) -> &Secrets {
+        self.secrets.as_ref().expect("the cluster is not secure: call Builder::secure")
     }
 
     fn slot(&mut self, id: u32) -> &mut BrokerSlot {
