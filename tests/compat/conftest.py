@@ -1,6 +1,6 @@
 """Options and fixtures. README.md describes the suite."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -81,3 +81,14 @@ def topic(rdkafka: Rdkafka) -> str:
 @pytest.fixture
 def group() -> str:
     return unique("group")
+
+
+@pytest.fixture
+def report(capsys: pytest.CaptureFixture[str]) -> Callable[[str], None]:
+    """Prints a measured figure, even though pytest captures the output."""
+
+    def write(line: str) -> None:
+        with capsys.disabled():
+            print(f"\n{line}")
+
+    return write

@@ -23,15 +23,6 @@ SAMPLE_S = 20
 Report = Callable[[str], None]
 
 
-@pytest.fixture
-def report(capsys: pytest.CaptureFixture[str]) -> Report:
-    def write(line: str) -> None:
-        with capsys.disabled():
-            print(f"\n{line}")
-
-    return write
-
-
 def ms_until_ack(producer: Process, since_ms: float) -> float:
     """Waits for the first ack of a record that java/Acks.java sent after `since_ms`."""
 

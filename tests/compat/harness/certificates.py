@@ -28,7 +28,7 @@ class Certificates:
     """Writes the PEM files of one cluster and its clients.
 
     root ─┬─ intermediate ─── server, broker(ID)
-          └─ client, expired_client
+          └─ client, expired_client, named_client(NAME)
     other_root ─── other_client
     """
 
@@ -60,6 +60,10 @@ class Certificates:
             x509.ExtendedKeyUsage([SERVER_AUTH, CLIENT_AUTH]),
             x509.SubjectAlternativeName([name]),
         )
+
+    def named_client(self, name: str) -> Identity:
+        """Issues a client certificate with the subject `CN=name`."""
+        return self._issue(name, self.root, x509.ExtendedKeyUsage([CLIENT_AUTH]))
 
     def _issue(
         self,

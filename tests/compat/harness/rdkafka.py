@@ -1,6 +1,6 @@
 """confluent-kafka (librdkafka): a client under test, and the fixture of the other clients' tests.
 
-Keyword arguments are client configs, with `_` in place of `.`.
+Keyword arguments are client configs, with `_` in place of `.`, or callbacks such as `error_cb`.
 """
 
 import time
@@ -8,6 +8,7 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import closing, contextmanager
+from functools import cached_property
 from typing import Any
 
 import pytest
@@ -55,11 +56,14 @@ def to_record(message: Message) -> Record:
 class Rdkafka:
     """Creates clients of one cluster, and closes its consumers at the end of the test."""
 
-    def __init__(self, bootstrap: str, shared_config: Mapping[str, str] | None = None) -> None:
+    def __init__(self, bootstrap: str, shared_config: Mapping[str, Any] | None = None) -> None:
         self.bootstrap = bootstrap
         self._shared_config = shared_config or {}
-        self.admin = AdminClient(self._config())
         self._consumers: list[Consumer] = []
+
+    @cached_property
+    def admin(self) -> AdminClient:
+        return AdminClient(self._config())
 
     def close(self) -> None:
         for consumer in self._consumers:
@@ -165,8 +169,22 @@ class Rdkafka:
         consumer.assign([TopicPartition(topic, partition, offset)])
         return [to_record(message) for message in poll(consumer, count)]
 
+    def login_error(self) -> str:
+        """Waits until a client fails to authenticate, and returns the error's message."""
+        errors: list[KafkaError] = []
+        consumer = self.consumer(error_cb=errors.append)
+
+        def find() -> str | None:
+            consumer.poll(0.01)
+            return next((e.str() for e in errors if e.code() == KafkaError._AUTHENTICATION), None)
+
+        return wait_until(find, "an authentication error")
+
     def _config(self, **config: object) -> dict[str, object]:
-        dotted = {name.replace("_", "."): value for name, value in config.items()}
+        dotted = {
+            name if name.endswith("_cb") else name.replace("_", "."): value
+            for name, value in config.items()
+        }
         return {"bootstrap.servers": self.bootstrap, **self._shared_config, **dotted}
 
 

@@ -73,6 +73,10 @@ def connect(address: str) -> socket.socket:
 class TlsTidelog(Tidelog):
     """Three brokers with `tls.mode = require` and mutual TLS on all four listeners."""
 
+    CLIENT_AUTH = "required"
+    # The broker logs at most one rejection per second as a warning, and the others as debug.
+    LOG_LEVEL = "debug"
+
     def __init__(self, folder: Path, binary: Path) -> None:
         super().__init__(folder, binary)
         self.certificates = Certificates(folder)
@@ -91,15 +95,14 @@ class TlsTidelog(Tidelog):
             return http_get(connection, "/readyz")[0] == 200
 
     def _settings(self, broker: int) -> str:
-        # The broker logs at most one rejection per second as a warning, and the others as debug.
-        lines = ['log.level = "debug"']
+        lines = [f'log.level = "{self.LOG_LEVEL}"']
         for listener in self.listeners:
             is_internal = listener == "internal"
             own = self.certificates.broker(broker) if is_internal else self.certificates.server
             keys = {"mode": "require", "cert": own.cert, "key": own.key}
             keys["client_ca"] = self.certificates.root.cert
             if not is_internal:
-                keys["client_auth"] = "required"
+                keys["client_auth"] = self.CLIENT_AUTH
             lines += [f'listener.{listener}.tls.{key} = "{value}"' for key, value in keys.items()]
         return super()._settings(broker) + "\n".join([*lines, ""])
 

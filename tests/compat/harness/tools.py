@@ -6,6 +6,7 @@ from pathlib import Path
 from .installed import Installed
 
 TOOLS = {
+    "kafka-acls": "AclCommand",
     "kafka-broker-api-versions": "BrokerApiVersionsCommand",
     "kafka-configs": "ConfigCommand",
     "kafka-console-consumer": "consumer.ConsoleConsumer",

@@ -1,0 +1,1 @@
+"""Authentication, ACLs and quotas, on one cluster that enforces them."""
