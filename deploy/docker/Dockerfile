@@ -19,6 +19,10 @@ USER 10001:10001
 # and TIDELOG_LISTENER_HTTP_ADVERTISED. The Kafka listener is off until the caller sets
 # TIDELOG_LISTENER_KAFKA_BIND: a wildcard default would stop every broker that lacks
 # TIDELOG_LISTENER_KAFKA_ADVERTISED from starting.
+#
+# The image holds no certificates. The caller mounts them and passes secure.env. Without that, the
+# broker warns that it is open to anyone, and refuses to start a Kafka listener beyond loopback
+# unless TIDELOG_SECURITY_INSECURE is true.
 ENV TIDELOG_DATA_DIR=/var/lib/tidelog \
     TIDELOG_LISTENER_CLIENT_BIND=0.0.0.0:7071 \
     TIDELOG_LISTENER_INTERNAL_BIND=0.0.0.0:7171 \
@@ -36,6 +40,6 @@ ENTRYPOINT ["/usr/bin/tidelog"]
 CMD ["server"]
 
 # Queries only this broker, at TIDELOG_BOOTSTRAP or 127.0.0.1:7071, so that one dead broker does not
-# make the other containers unhealthy.
+# make the other containers unhealthy. With TLS, it uses the client certificate from secure.env.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
     CMD ["/usr/bin/tidelog", "cluster", "info", "--timeout", "3s"]

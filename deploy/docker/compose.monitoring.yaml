@@ -2,7 +2,9 @@
 #
 #   docker-compose -f deploy/docker/compose.yaml -f deploy/docker/compose.monitoring.yaml up -d
 #
-# Both use the host network, because the brokers serve metrics on 127.0.0.1 only.
+# Both use the host network, because the brokers serve metrics on 127.0.0.1 only. Prometheus
+# connects as User:CN=monitor, which needs Describe on Cluster. With compose.insecure.yaml, set
+# PROMETHEUS_CONFIG=prometheus.yml and PROMETHEUS_CERTS to any existing folder.
 
 services:
   prometheus:
@@ -15,7 +17,11 @@ services:
       - --storage.tsdb.retention.time=15d
       - --web.listen-address=127.0.0.1:9090
     volumes:
-      - ../monitoring/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ../monitoring/${PROMETHEUS_CONFIG:-prometheus-tls.yml}:/etc/prometheus/prometheus.yml:ro
+      - type: bind
+        source: ${PROMETHEUS_CERTS:-./certs/clients/monitor}
+        target: /etc/prometheus/monitor
+        read_only: true
       - ../monitoring/alerts.yml:/etc/prometheus/alerts.yml:ro
       - prometheus:/prometheus
 

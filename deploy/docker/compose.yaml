@@ -1,84 +1,36 @@
-# Three brokers on one Linux machine, for trying Tidelog out.
+# Three brokers on one Linux machine, which require TLS and enforce ACLs.
 #
 #   deploy/docker/build-image
+#   deploy/docker/certificates
 #   docker-compose -f deploy/docker/compose.yaml up -d      (or: docker compose -f …)
 #
-# The brokers use the host network because each advertises one address to all clients. 127.0.0.1
-# works for programs on the host and for containers with `network_mode: host`. On a Docker network,
-# no single address would work for both.
-#
-# Variables that this file reads:
-#   TIDELOG_IMAGE  the image [tidelog:latest]
-#   ADDRESS        the brokers' client address [127.0.0.1]. Set it to an address of this machine to
-#                  serve remote clients. There is no authentication: any client has full access.
+# brokers.yaml has the ports, the limits and the variables that you can set. Each container sees
+# only its own broker's keys, and neither the CA keys nor the admin token.
 
-x-broker: &broker
-  image: ${TIDELOG_IMAGE:-tidelog:latest}
-  network_mode: host
-  restart: unless-stopped
-  # A stopping broker takes up to 10 s to transfer its leaderships.
-  stop_grace_period: 30s
-  read_only: true
-  tmpfs: [/tmp]
-  cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
-  ulimits:
-    nofile: {soft: 16384, hard: 16384}
-  # A broker uses at most 1792 MiB with 128 connections, plus 512 KiB per replica (docs/limits.md).
-  mem_limit: 2g
-  logging:
-    driver: json-file
-    options: {max-size: 10m, max-file: "3"}
-  # Queries only this container's broker (TIDELOG_BOOTSTRAP).
-  healthcheck:
-    test: [CMD, /usr/bin/tidelog, cluster, info, --timeout, 3s]
-    interval: 10s
-    timeout: 5s
-    start_period: 60s
-    retries: 3
-
-# Every configuration key has an environment variable: see docs/config.md.
-x-environment: &environment
-  # Must be the same on all three brokers, and must not change while the volumes exist.
-  TIDELOG_INITIAL_BROKERS: 1@127.0.0.1:7171,2@127.0.0.1:7172,3@127.0.0.1:7173
-  TIDELOG_LIMITS_CONNECTIONS: "128"
+x-monitor: &monitor
+  {type: bind, source: ./certs/clients/monitor, target: /etc/tidelog/monitor, read_only: true}
 
 services:
   broker1:
-    <<: *broker
-    volumes: ["broker1:/var/lib/tidelog"]
-    environment:
-      <<: *environment
-      TIDELOG_BROKER_ID: "1"
-      TIDELOG_LISTENER_CLIENT_BIND: "${ADDRESS:-127.0.0.1}:7071"
-      TIDELOG_LISTENER_KAFKA_BIND: "${ADDRESS:-127.0.0.1}:9092"
-      TIDELOG_LISTENER_INTERNAL_BIND: "127.0.0.1:7171"
-      TIDELOG_LISTENER_HTTP_BIND: "127.0.0.1:8071"
-      TIDELOG_BOOTSTRAP: "${ADDRESS:-127.0.0.1}:7071"
+    extends: {file: brokers.yaml, service: broker1}
+    env_file: [secure.env, certs/admin-token-hash.env]
+    volumes:
+      - {type: bind, source: ./certs/broker-1, target: /etc/tidelog/tls, read_only: true}
+      - *monitor
 
   broker2:
-    <<: *broker
-    volumes: ["broker2:/var/lib/tidelog"]
-    environment:
-      <<: *environment
-      TIDELOG_BROKER_ID: "2"
-      TIDELOG_LISTENER_CLIENT_BIND: "${ADDRESS:-127.0.0.1}:7072"
-      TIDELOG_LISTENER_KAFKA_BIND: "${ADDRESS:-127.0.0.1}:9093"
-      TIDELOG_LISTENER_INTERNAL_BIND: "127.0.0.1:7172"
-      TIDELOG_LISTENER_HTTP_BIND: "127.0.0.1:8072"
-      TIDELOG_BOOTSTRAP: "${ADDRESS:-127.0.0.1}:7072"
+    extends: {file: brokers.yaml, service: broker2}
+    env_file: [secure.env, certs/admin-token-hash.env]
+    volumes:
+      - {type: bind, source: ./certs/broker-2, target: /etc/tidelog/tls, read_only: true}
+      - *monitor
 
   broker3:
-    <<: *broker
-    volumes: ["broker3:/var/lib/tidelog"]
-    environment:
-      <<: *environment
-      TIDELOG_BROKER_ID: "3"
-      TIDELOG_LISTENER_CLIENT_BIND: "${ADDRESS:-127.0.0.1}:7073"
-      TIDELOG_LISTENER_KAFKA_BIND: "${ADDRESS:-127.0.0.1}:9094"
-      TIDELOG_LISTENER_INTERNAL_BIND: "127.0.0.1:7173"
-      TIDELOG_LISTENER_HTTP_BIND: "127.0.0.1:8073"
-      TIDELOG_BOOTSTRAP: "${ADDRESS:-127.0.0.1}:7073"
+    extends: {file: brokers.yaml, service: broker3}
+    env_file: [secure.env, certs/admin-token-hash.env]
+    volumes:
+      - {type: bind, source: ./certs/broker-3, target: /etc/tidelog/tls, read_only: true}
+      - *monitor
 
 volumes:
   broker1:

@@ -1,5 +1,6 @@
 # Three brokers, in the namespace of the current context. Set the image, storage class and sizes in
-# an overlay: see docs/deploy/kubernetes.md.
+# an overlay, and apply the Secrets from `tidelog security init --kubernetes` first: see
+# docs/deploy/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 

@@ -101,37 +101,98 @@ spec:
               value: 0.0.0.0:8071
             - name: TIDELOG_LISTENER_HTTP_ADVERTISED
               value: $(POD_NAME).tidelog-brokers.$(POD_NAMESPACE).svc:8071
-            # Used by `kubectl exec` and the preStop hook.
+            # The mode of all four listeners. To secure a running cluster, patch this variable and
+            # the next one step by step: see docs/deploy/kubernetes.md.
+            - name: TLS_MODE
+              value: require
+            - name: TIDELOG_SECURITY_AUTHORIZATION
+              value: enforce
+            - name: TIDELOG_SECURITY_ADMIN_TOKEN_SHA256
+              valueFrom:
+                secretKeyRef: {name: tidelog-brokers, key: admin-token.sha256}
+            # The certificate in clients/admin has full access too.
+            - name: TIDELOG_SECURITY_ADMINS
+              value: User:CN=admin
+            # The Secret holds the files of every broker. This prefix selects the pod's own.
+            - name: OWN_FILES
+              value: /etc/tidelog/tls/broker-$(TIDELOG_BROKER_ID)
+            - name: TIDELOG_LISTENER_CLIENT_TLS_MODE
+              value: $(TLS_MODE)
+            - name: TIDELOG_LISTENER_CLIENT_TLS_CERT
+              value: $(OWN_FILES).server.pem
+            - name: TIDELOG_LISTENER_CLIENT_TLS_KEY
+              value: $(OWN_FILES).server.key
+            - name: TIDELOG_LISTENER_CLIENT_TLS_CLIENT_CA
+              value: /etc/tidelog/tls/clients-ca.pem
+            - name: TIDELOG_LISTENER_CLIENT_TLS_CLIENT_AUTH
+              value: optional
+            - name: TIDELOG_LISTENER_KAFKA_TLS_MODE
+              value: $(TLS_MODE)
+            - name: TIDELOG_LISTENER_KAFKA_TLS_CERT
+              value: $(OWN_FILES).server.pem
+            - name: TIDELOG_LISTENER_KAFKA_TLS_KEY
+              value: $(OWN_FILES).server.key
+            - name: TIDELOG_LISTENER_KAFKA_TLS_CLIENT_CA
+              value: /etc/tidelog/tls/clients-ca.pem
+            - name: TIDELOG_LISTENER_KAFKA_TLS_CLIENT_AUTH
+              value: optional
+            - name: TIDELOG_LISTENER_HTTP_TLS_MODE
+              value: $(TLS_MODE)
+            - name: TIDELOG_LISTENER_HTTP_TLS_CERT
+              value: $(OWN_FILES).server.pem
+            - name: TIDELOG_LISTENER_HTTP_TLS_KEY
+              value: $(OWN_FILES).server.key
+            - name: TIDELOG_LISTENER_HTTP_TLS_CLIENT_CA
+              value: /etc/tidelog/tls/clients-ca.pem
+            - name: TIDELOG_LISTENER_HTTP_TLS_CLIENT_AUTH
+              value: optional
+            - name: TIDELOG_LISTENER_INTERNAL_TLS_MODE
+              value: $(TLS_MODE)
+            - name: TIDELOG_LISTENER_INTERNAL_TLS_CERT
+              value: $(OWN_FILES).broker.pem
+            - name: TIDELOG_LISTENER_INTERNAL_TLS_KEY
+              value: $(OWN_FILES).broker.key
+            - name: TIDELOG_LISTENER_INTERNAL_TLS_CLIENT_CA
+              value: /etc/tidelog/tls/brokers-ca.pem
+            # The preStop hook and `kubectl exec` connect with these, as User:CN=monitor.
             - name: TIDELOG_BOOTSTRAP
               value: 127.0.0.1:7071
+            - name: TIDELOG_TLS_CA
+              value: /etc/tidelog/monitor/ca.pem
+            - name: TIDELOG_TLS_CERT
+              value: /etc/tidelog/monitor/client.pem
+            - name: TIDELOG_TLS_KEY
+              value: /etc/tidelog/monitor/client.key
           ports:
             - {name: client, containerPort: 7071}
             - {name: kafka, containerPort: 9092}
             - {name: internal, containerPort: 7171}
             - {name: http, containerPort: 8071}
+          # The probes need no credentials, and the kubelet does not verify the certificate.
           # Allows ten minutes for startup, since recovering a large log takes time.
           startupProbe:
-            httpGet: {path: /healthz, port: http}
+            httpGet: {path: /healthz, port: http, scheme: HTTPS}
             periodSeconds: 5
             failureThreshold: 120
             # Overrides the pod's long grace period: a hung broker cannot stop gracefully.
             terminationGracePeriodSeconds: 30
           # Checks only that the process responds. A restart would fix no other problem.
           livenessProbe:
-            httpGet: {path: /healthz, port: http}
+            httpGet: {path: /healthz, port: http, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
             terminationGracePeriodSeconds: 30
           # Ready means that the broker has joined the cluster and knows the controller.
           readinessProbe:
-            httpGet: {path: /readyz, port: http}
+            httpGet: {path: /readyz, port: http, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 2
             failureThreshold: 2
           lifecycle:
             preStop:
               # Waits until every partition keeps its quorum without broker TIDELOG_BROKER_ID.
+              # It fails immediately unless User:CN=monitor has Describe on Cluster.
               exec:
                 command: ["/usr/bin/tidelog", "cluster", "can-stop", "--wait", "10m"]
           # A broker uses at most 3584 MiB with the default limits, plus 512 KiB per replica
@@ -147,7 +208,16 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/tidelog}
             - {name: tmp, mountPath: /tmp}
+            # Do not use subPath: the kubelet would no longer deliver renewed certificates.
+            - {name: tls, mountPath: /etc/tidelog/tls, readOnly: true}
+            - {name: monitor, mountPath: /etc/tidelog/monitor, readOnly: true}
       volumes:
+        # `tidelog security init --kubernetes` writes both Secrets. Their files belong to root and to
+        # the group fsGroup, with mode 0440 (288).
+        - name: tls
+          secret: {secretName: tidelog-brokers, defaultMode: 288}
+        - name: monitor
+          secret: {secretName: tidelog-monitor, defaultMode: 288}
         - name: tmp
           emptyDir:
             sizeLimit: 1Gi

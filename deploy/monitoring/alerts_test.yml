@@ -255,3 +255,73 @@ tests:
             exp_annotations:
               summary: "Broker a:8071 cannot reload the certificate files of its client listener"
               act: 'Do not restart the broker: it would fail to start. See docs/runbook.md, "A certificate is expiring or unusable".'
+
+  # Broker a loses audit events once. Broker b lost some long ago, and then restarts.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_audit_events_lost_total{job="tidelog",instance="a:8071"}'
+        values: "0x4 7x25"
+      - series: 'tidelog_audit_events_lost_total{job="tidelog",instance="b:8071"}'
+        values: "9x4 0x25"
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: TidelogAuditEventsLost
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: TidelogAuditEventsLost
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071"}
+            exp_annotations:
+              summary: "Broker a:8071 could not write some events to the audit topic"
+              act: 'Save the log of the broker, which has the events. See docs/runbook.md, "Audit events are being lost".'
+      - eval_time: 25m
+        alertname: TidelogAuditEventsLost
+        exp_alerts: []
+
+  # Broker a cannot reach the OIDC provider at all, and broker b for five minutes.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_oidc_refresh_failed{job="tidelog",instance="a:8071"}'
+        values: "0 1x20"
+      - series: 'tidelog_oidc_refresh_failed{job="tidelog",instance="b:8071"}'
+        values: "0 1x4 0x15"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: TidelogOidcRefreshFailing
+        exp_alerts: []
+      - eval_time: 18m
+        alertname: TidelogOidcRefreshFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071"}
+            exp_annotations:
+              summary: "Broker a:8071 cannot refresh the signing keys of the OIDC provider"
+              act: 'Logins will fail once the provider rotates its keys. See docs/runbook.md, "The OIDC keys cannot be refreshed".'
+
+  # 20 logins fail per minute on each of two brokers.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_authentication_failures_total{job="tidelog",instance="a:8071"}'
+        values: "0+20x20"
+      - series: 'tidelog_authentication_failures_total{job="tidelog",instance="b:8071"}'
+        values: "0+20x20"
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: TidelogAuthenticationFailures
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog}
+            exp_annotations:
+              summary: "More than 30 logins fail per minute"
+              act: 'Find their source in the topic __audit. See docs/runbook.md, "Many logins fail".'
+
+  # One burst of failed logins, on top of a few per minute.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_authentication_failures_total{job="tidelog",instance="a:8071"}'
+        values: "0 1000+5x20"
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TidelogAuthenticationFailures
+        exp_alerts: []
+      - eval_time: 18m
+        alertname: TidelogAuthenticationFailures
+        exp_alerts: []

@@ -188,3 +188,28 @@ spec:
           annotations:
             summary: "Broker {{ $labels.instance }} cannot reload the certificate files of its {{ $labels.listener }} listener"
             act: 'Do not restart the broker: it would fail to start. See docs/runbook.md, "A certificate is expiring or unusable".'
+
+    - name: tidelog-access
+      rules:
+        - alert: TidelogAuditEventsLost
+          expr: increase(tidelog_audit_events_lost_total[15m]) > 0
+          labels: {severity: ticket}
+          annotations:
+            summary: "Broker {{ $labels.instance }} could not write some events to the audit topic"
+            act: 'Save the log of the broker, which has the events. See docs/runbook.md, "Audit events are being lost".'
+        - alert: TidelogOidcRefreshFailing
+          # The broker keeps the keys that it has, so a short outage of the provider does no harm.
+          expr: tidelog_oidc_refresh_failed == 1
+          for: 15m
+          labels: {severity: ticket}
+          annotations:
+            summary: "Broker {{ $labels.instance }} cannot refresh the signing keys of the OIDC provider"
+            act: 'Logins will fail once the provider rotates its keys. See docs/runbook.md, "The OIDC keys cannot be refreshed".'
+        - alert: TidelogAuthenticationFailures
+          # The sum also catches attempts that are spread over the brokers.
+          expr: sum by (job) (rate(tidelog_authentication_failures_total[5m])) > 0.5
+          for: 10m
+          labels: {severity: ticket}
+          annotations:
+            summary: "More than 30 logins fail per minute"
+            act: 'Find their source in the topic __audit. See docs/runbook.md, "Many logins fail".'

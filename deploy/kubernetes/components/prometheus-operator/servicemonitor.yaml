@@ -13,3 +13,13 @@ spec:
     - port: http
       path: /metrics
       interval: 15s
+      scheme: https
+      # Authenticates as User:CN=monitor, which needs Describe on Cluster.
+      tlsConfig:
+        # Prometheus connects to pod IPs, which are not in the certificates.
+        serverName: tidelog
+        ca:
+          secret: {name: tidelog-monitor, key: ca.pem}
+        cert:
+          secret: {name: tidelog-monitor, key: client.pem}
+        keySecret: {name: tidelog-monitor, key: client.key}
