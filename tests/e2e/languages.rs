@@ -21,6 +21,7 @@ use tonic::Status;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
+use crate::command::run;
 use crate::stage::Stage;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,6 +68,43 @@ async fn node_service_tells_each_order_once() {
     let mut test = node();
     test.arg("examples/shop/node/smoke_test.js");
     run_example(test, Bootstrap::Argument).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python with grpcio and Node with @grpc/grpc-js: see examples/shop/install"]
+async fn examples_connect_with_tls_and_a_token() {
+    let (stubs, (stage, admin)) = tokio::join!(python_stubs(), start_secured_broker());
+    let (mut python, mut node) = (python(), node());
+    python.env("PYTHONPATH", stubs.path()).arg("examples/languages/python/example.py");
+    python.env("TIDELOG_TOKEN_FILE", admin.join("token"));
+    node.args(["examples/languages/node/example.js", "proto"]);
+    node.env("TIDELOG_TOKEN", std::fs::read_to_string(admin.join("token")).unwrap());
+    for example in [&mut python, &mut node] {
+        example.env("TIDELOG_BOOTSTRAP", stage.cluster.bootstrap().join(","));
+        example.env("TIDELOG_TLS_CA", admin.join("ca.pem"));
+    }
+    tokio::join!(succeed(python), succeed(node));
+}
+
+/// Starts one broker that requires TLS and credentials from its clients. Also returns the
+/// directory of the administrator's files.
+async fn start_secured_broker() -> (Stage, PathBuf) {
+    let mut stage = Stage::with(1, |_| ()).await;
+    let certs = stage.dir().join("certs");
+    run(&["security", "init", certs.to_str().unwrap(), "--brokers", "1@127.0.0.1"]).succeeded();
+    let file = |name: &str| certs.join("broker-1").join(name).display().to_string();
+    let hash = std::fs::read_to_string(file("admin-token.sha256")).unwrap();
+    let variables = [
+        ("TIDELOG_LISTENER_CLIENT_TLS_MODE", "require".to_owned()),
+        ("TIDELOG_LISTENER_CLIENT_TLS_CERT", file("server.pem")),
+        ("TIDELOG_LISTENER_CLIENT_TLS_KEY", file("server.key")),
+        ("TIDELOG_SECURITY_AUTHORIZATION", "enforce".to_owned()),
+        ("TIDELOG_SECURITY_ADMIN_TOKEN_SHA256", hash),
+    ];
+    let variables = variables.map(|(name, value)| (name.to_owned(), value));
+    stage.cluster.broker_mut(1).set_variables(variables.into());
+    stage.start_all().await;
+    (stage, certs.join("clients/admin"))
 }
 
 /// How an example receives its bootstrap addresses.

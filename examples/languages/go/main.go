@@ -2,6 +2,8 @@
 //
 //	TIDELOG_BOOTSTRAP=HOST:PORT,... go run .
 //
+// For a secured cluster, also set TIDELOG_TLS_CA, and TIDELOG_TOKEN or TIDELOG_TOKEN_FILE.
+//
 // Needs the stubs of proto/tidelog/v1 in tidelogpb, see docs/languages.md.
 package main
 
@@ -19,6 +21,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
@@ -72,6 +75,43 @@ func transient(code codes.Code) bool {
 	return false
 }
 
+// bearer sends an API token or OIDC token with every call.
+type bearer string
+
+func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	return map[string]string{"authorization": "Bearer " + string(b)}, nil
+}
+
+func (bearer) RequireTransportSecurity() bool { return true }
+
+// securityOptions turns on TLS if there is a CA file, and adds the token if there is one.
+func securityOptions() ([]grpc.DialOption, error) {
+	ca, token := os.Getenv("TIDELOG_TLS_CA"), os.Getenv("TIDELOG_TOKEN")
+	if file := os.Getenv("TIDELOG_TOKEN_FILE"); token == "" && file != "" {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		token = string(text)
+	}
+	token = strings.TrimSpace(token)
+	if ca == "" {
+		if token != "" {
+			return nil, errors.New("a token needs TLS: set TIDELOG_TLS_CA")
+		}
+		return []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, nil
+	}
+	tls, err := credentials.NewClientTLSFromFile(ca, "")
+	if err != nil {
+		return nil, fmt.Errorf("TIDELOG_TLS_CA: %w", err)
+	}
+	options := []grpc.DialOption{grpc.WithTransportCredentials(tls)}
+	if token != "" {
+		options = append(options, grpc.WithPerRPCCredentials(bearer(token)))
+	}
+	return options, nil
+}
+
 // cluster calls any broker: all of them take all calls made here, and pass on what is for a leader.
 type cluster struct {
 	conns []*grpc.ClientConn
@@ -82,9 +122,14 @@ func dial(brokers []string) (*cluster, error) {
 	// A broker that is frozen closes no connection: pings find it.
 	pings := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second})
 	limit := grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes))
+	options, err := securityOptions()
+	if err != nil {
+		return nil, err
+	}
+	options = append(options, pings, limit)
 	c := &cluster{}
 	for _, broker := range brokers {
-		conn, err := grpc.NewClient(broker, grpc.WithTransportCredentials(insecure.NewCredentials()), pings, limit)
+		conn, err := grpc.NewClient(broker, options...)
 		if err != nil {
 			return nil, err
 		}

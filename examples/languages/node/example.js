@@ -2,11 +2,14 @@
 //
 //     TIDELOG_BOOTSTRAP=HOST:PORT,... node example.js PROTO_DIRECTORY
 //
+// For a secured cluster, also set TIDELOG_TLS_CA, and TIDELOG_TOKEN or TIDELOG_TOKEN_FILE.
+//
 // The stubs are made from the proto files when the program starts.
 'use strict';
 
 const assert = require('node:assert');
 const { randomUUID } = require('node:crypto');
+const { readFileSync } = require('node:fs');
 const { setTimeout: pause } = require('node:timers/promises');
 const grpc = require('@grpc/grpc-js');
 const protoLoader = require('@grpc/proto-loader');
@@ -50,10 +53,29 @@ class Refused extends Error {
   }
 }
 
+// With a CA file, a channel uses TLS and sends the API token or OIDC token with every call.
+function channelCredentials() {
+  const { TIDELOG_TLS_CA: ca, TIDELOG_TOKEN: text, TIDELOG_TOKEN_FILE: file } = process.env;
+  const token = (text || (file ? readFileSync(file, 'utf8') : '')).trim();
+  if (!ca) {
+    if (token) throw new Error('a token needs TLS: set TIDELOG_TLS_CA');
+    return grpc.credentials.createInsecure();
+  }
+  const tls = grpc.credentials.createSsl(readFileSync(ca));
+  if (!token) return tls;
+  const bearer = grpc.credentials.createFromMetadataGenerator((_call, done) => {
+    const metadata = new grpc.Metadata();
+    metadata.set('authorization', `Bearer ${token}`);
+    done(null, metadata);
+  });
+  return grpc.credentials.combineChannelCredentials(tls, bearer);
+}
+
 // Calls any broker: all of them take all calls made here, and pass on what is for a leader.
 class Cluster {
   constructor(brokers) {
     this.brokers = brokers;
+    this.credentials = channelCredentials();
     this.turn = 0;
     this.clients = new Map();
   }
@@ -62,7 +84,7 @@ class Cluster {
     const broker = this.brokers[turn % this.brokers.length];
     const name = `${Service.serviceName}@${broker}`;
     if (!this.clients.has(name)) {
-      this.clients.set(name, new Service(broker, grpc.credentials.createInsecure(), OPTIONS));
+      this.clients.set(name, new Service(broker, this.credentials, OPTIONS));
     }
     return this.clients.get(name);
   }

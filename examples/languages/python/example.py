@@ -2,11 +2,14 @@
 
     TIDELOG_BOOTSTRAP=HOST:PORT,... python example.py
 
+For a secured cluster, also set TIDELOG_TLS_CA, and TIDELOG_TOKEN or TIDELOG_TOKEN_FILE.
+
 Needs the stubs of proto/tidelog/v1 on the path, see docs/languages.md.
 """
 
 import itertools
 import os
+import pathlib
 import queue
 import sys
 import threading
@@ -55,11 +58,31 @@ def error_of(err):
     return None
 
 
+def read_token():
+    """Returns the API token or OIDC token, or an empty string."""
+    token, file = os.environ.get("TIDELOG_TOKEN", ""), os.environ.get("TIDELOG_TOKEN_FILE")
+    return (token or (pathlib.Path(file).read_text() if file else "")).strip()
+
+
+def connect(broker):
+    """Opens a channel. With a CA file it uses TLS, and sends the token with every call."""
+    ca, token = os.environ.get("TIDELOG_TLS_CA"), read_token()
+    if not ca:
+        if token:
+            sys.exit("a token needs TLS: set TIDELOG_TLS_CA")
+        return grpc.insecure_channel(broker, OPTIONS)
+    credentials = grpc.ssl_channel_credentials(pathlib.Path(ca).read_bytes())
+    if token:
+        bearer = grpc.access_token_call_credentials(token)
+        credentials = grpc.composite_channel_credentials(credentials, bearer)
+    return grpc.secure_channel(broker, credentials, OPTIONS)
+
+
 class Cluster:
     """Calls any broker: all of them take all calls made here, and pass on what is for a leader."""
 
     def __init__(self, brokers):
-        self.channels = [grpc.insecure_channel(broker, OPTIONS) for broker in brokers]
+        self.channels = [connect(broker) for broker in brokers]
         self.turn = 0
 
     def call(self, attempt, on_doubt=lambda: None):

@@ -1,12 +1,21 @@
 import com.google.protobuf.Any;
 import com.google.protobuf.ByteString;
 import com.google.protobuf.InvalidProtocolBufferException;
+import io.grpc.Grpc;
 import io.grpc.ManagedChannel;
 import io.grpc.ManagedChannelBuilder;
+import io.grpc.Metadata;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
+import io.grpc.TlsChannelCredentials;
 import io.grpc.protobuf.StatusProto;
+import io.grpc.stub.MetadataUtils;
 import io.grpc.stub.StreamObserver;
+import java.io.File;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.HashSet;
 import java.util.List;
@@ -32,6 +41,8 @@ import tidelog.v1.LogServiceGrpc;
  * Produces records, reads them back in a consumer group, and compares.
  *
  * <pre>TIDELOG_BOOTSTRAP=HOST:PORT,... mvn compile exec:java</pre>
+ *
+ * <p>For a secured cluster, also set TIDELOG_TLS_CA, and TIDELOG_TOKEN or TIDELOG_TOKEN_FILE.
  */
 public final class Example {
   private static final int RECORDS = 300;
@@ -88,6 +99,37 @@ public final class Example {
     return TRANSIENT.contains(Status.fromThrowable(failure).getCode());
   }
 
+  /** With a CA file, the channel uses TLS and sends the token with every call. */
+  private static ManagedChannelBuilder<?> channelBuilder(String broker) {
+    try {
+      String ca = System.getenv().getOrDefault("TIDELOG_TLS_CA", "");
+      String token = readToken();
+      if (ca.isEmpty()) {
+        if (!token.isEmpty()) {
+          throw new IllegalArgumentException("a token needs TLS: set TIDELOG_TLS_CA");
+        }
+        return ManagedChannelBuilder.forTarget(broker).usePlaintext();
+      }
+      Metadata headers = new Metadata();
+      if (!token.isEmpty()) {
+        headers.put(
+            Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER), "Bearer " + token);
+      }
+      return Grpc.newChannelBuilder(
+              broker, TlsChannelCredentials.newBuilder().trustManager(new File(ca)).build())
+          .intercept(MetadataUtils.newAttachHeadersInterceptor(headers));
+    } catch (IOException unreadable) {
+      throw new UncheckedIOException(unreadable);
+    }
+  }
+
+  /** Returns the API token or OIDC token, or an empty string. */
+  private static String readToken() throws IOException {
+    String token = System.getenv().getOrDefault("TIDELOG_TOKEN", "");
+    String file = System.getenv().getOrDefault("TIDELOG_TOKEN_FILE", "");
+    return (token.isEmpty() && !file.isEmpty() ? Files.readString(Path.of(file)) : token).strip();
+  }
+
   /** Calls any broker: all take all calls made here, and pass on what is for a leader. */
   static final class Cluster implements AutoCloseable {
     private final List<ManagedChannel> channels;
@@ -97,9 +139,9 @@ public final class Example {
       // A broker that is frozen closes no connection: pings find it.
       channels =
           Stream.of(bootstrap.split(","))
-              .map(ManagedChannelBuilder::forTarget)
+              .map(Example::channelBuilder)
               .map(builder -> builder.maxInboundMessageSize(MAX_MESSAGE_BYTES))
-              .map(builder -> builder.usePlaintext().keepAliveTime(10, TimeUnit.SECONDS))
+              .map(builder -> builder.keepAliveTime(10, TimeUnit.SECONDS))
               .map(builder -> builder.keepAliveTimeout(2, TimeUnit.SECONDS).build())
               .toList();
     }
