@@ -1,5 +1,7 @@
 //! The least permissions suffice, and a missing one is reported instead of retried.
 
+use std::time::Duration;
+
 use tidelog_client::acl::{AclOperation, ResourceType};
 use tidelog_client::{
     ConsumeError, Consumer, DeadLetters, ErrorCode, HandlerError, Position, ReadRecord, Record,
@@ -73,6 +75,8 @@ async fn a_pattern_subscription_follows_the_acls() {
     let client = secure.user([read("offers"), join()]).await;
     let producer = secure.admin.producer().build().await.unwrap();
     let builder = client.consumer(GROUP).topic_pattern("o.*").start(StartPolicy::Earliest);
+    // The consumer learns of each change with its next heartbeat, after a third of this timeout.
+    let builder = builder.session_timeout(Duration::from_millis(4_500));
     let mut consumer = builder.build().await.unwrap();
     until(|| consumer.assignment().len() == 3).await;
     for value in ["a", "b"] {

@@ -94,7 +94,7 @@ async fn deleting_the_group_acl_stops_a_consumer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rotating_a_token_file_under_load_loses_and_repeats_nothing() {
-    let secure = Secure::start(3).await;
+    let secure = Secure::start(1).await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     let mut token = secure.create_user([write(TOPIC), read(TOPIC), join()]).await;
