@@ -20,6 +20,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "tests say what they did and how to do it again")]
 
+mod access_control;
 mod administration;
 mod applies;
 mod audit;
@@ -65,6 +66,8 @@ mod rebalances;
 mod recovers;
 mod rolling;
 mod rot;
+mod secrets;
+mod secured;
 mod security;
 mod stage;
 mod stops;

@@ -13,6 +13,7 @@ use crate::command::{Ended, run_command, tidelog};
 
 const FAILED: i32 = 1;
 const USAGE: i32 = 2;
+const UNAUTHENTICATED: i32 = 5;
 const UNHEALTHY: i32 = 10;
 
 /// A process that is killed when the test ends.
@@ -59,7 +60,7 @@ fn suggested<'a>(said: &'a str, start: &str) -> &'a str {
 }
 
 #[test]
-fn the_commands_that_init_prints_give_a_cluster_that_requires_certificates() {
+fn the_commands_that_init_prints_give_a_cluster_that_requires_credentials() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();
     let (said, address) = init(dir);
@@ -75,21 +76,33 @@ fn the_commands_that_init_prints_give_a_cluster_that_requires_certificates() {
     let status = run(dir, "security status -o json").item();
     let listeners = status["brokers"][0]["listeners"].as_array().unwrap();
     let auth = Vec::from_iter(listeners.iter().map(|it| it["client_auth"].as_str().unwrap()));
-    assert_eq!(auth, ["required", "required", "none", "required"]);
+    assert_eq!(auth, ["optional", "required", "optional", "optional"]);
     assert!(listeners.iter().all(|it| it["mode"] == "require" && it["expires"].is_string()));
     assert_eq!(status["next_steps"], serde_json::json!([]));
+    assert_eq!(status["brokers"][0]["authorization"]["mode"], "enforce");
     // These open connections of their own: to the HTTP listener, and from a child process.
     run(dir, "debug bundle -f bundle.tar.gz").succeeded();
     run(dir, "demo --existing --records 100 --producers 1").succeeded();
 
+    let other_name = address.replace("127.0.0.1", "localhost");
+    let elsewhere = run(dir, &format!("topic list --context tidelog -b {other_name}"));
+    assert!(elsewhere.stderr.contains("not sending the credentials"), "{elsewhere:#?}");
+    assert_eq!(elsewhere.code, UNAUTHENTICATED);
+
     run(dir, "context delete tidelog -y").succeeded();
-    run(dir, "security issue pki --client billing").succeeded();
+    let issued = run(dir, "security issue pki --client billing").succeeded().stdout;
+    assert!(issued.contains("User:CN=billing"), "{issued}");
     let list = |flags: &str| run(dir, &format!("topic list -b {address} {flags}"));
     let ca = "--tls-ca pki/clients/billing/ca.pem";
     let cert = "--tls-cert pki/clients/billing/client.pem";
     list("").refused(FAILED, &["requires TLS", "--tls"]);
     list("--tls-ca pki/broker-1/brokers-ca.pem").refused(FAILED, &["trusted CA", "--tls-ca"]);
-    assert_eq!(list(ca).code, FAILED);
+    list(ca).refused(UNAUTHENTICATED, &["--token-file"]);
+    let admin = "--tls-cert pki/clients/admin/client.pem --tls-key pki/clients/admin/client.key";
+    assert_eq!(
+        run(dir, &format!("user whoami -o json -b {address} {ca} {admin}")).item()["admin"],
+        true
+    );
     list(&format!("{ca} {cert}")).refused(USAGE, &["--tls-key"]);
     list(&format!("{ca} {cert} --tls-key pki/clients/admin/client.key"))
         .refused(USAGE, &["does not match", "--tls-key"]);

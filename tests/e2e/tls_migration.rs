@@ -1,4 +1,5 @@
-//! A cluster under load moves from plaintext to TLS, and then replaces its certificates and CAs.
+//! A cluster under load moves from plaintext to TLS and enforced ACLs, and then replaces its
+//! certificates and CAs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use tidelog_client::{Client, Error, Position, Record, Tls, Until};
+use tidelog_client::{Client, Credentials, Error, Position, Record, Tls, Until};
 use tokio::task::JoinHandle;
 
-use crate::command::run;
+use crate::command::{Ended, run};
 use crate::stage::{Stage, TOPIC, WAIT_MAX, until, within};
 
 /// The number of keys, which spread the records over the partitions.
@@ -23,14 +24,36 @@ async fn no_send_fails_and_no_record_is_lost() {
     let (dir, admin) = (certs.to_str().unwrap(), certs.join("clients/admin"));
     run(&["security", "init", dir, "--brokers", "1@127.0.0.1,2@127.0.0.1,3@127.0.0.1"]).succeeded();
 
+    run(&["security", "issue", dir, "--client", "billing"]).succeeded();
+
     let plain = Sender::start(stage.client().await, "plain").await;
-    restart_all(&mut stage, &certs, "accept", &plain).await;
-    restart_all(&mut stage, &certs, "prefer", &plain).await;
-    let status = run(&["security", "status", "-b", &stage.cluster.bootstrap().join(",")]);
-    assert_eq!(status.code, 10, "a plaintext client makes `require` unsafe: {status:#?}");
-    let secure = Sender::start(connect(&stage, Some(&admin)).await.unwrap(), "secure").await;
-    let sent_plain = plain.finish().await;
-    restart_all(&mut stage, &certs, "require", &secure).await;
+    restart_all(&mut stage, &certs, ["accept", "warn"], &[&plain]).await;
+    administer(&stage, &admin, "user create shop --no-password").succeeded();
+    for principal in ["shop", "CN=billing"] {
+        administer(&stage, &admin, &format!("acl grant {principal} --produce {TOPIC}")).succeeded();
+    }
+    let token = administer(&stage, &admin, "token create shop").succeeded().stdout;
+    restart_all(&mut stage, &certs, ["prefer", "warn"], &[&plain]).await;
+    let status = administer(&stage, &admin, "security status");
+    assert_eq!(status.code, 10, "{status:#?}");
+    for words in [
+        "not safe to set listener.client.tls.mode = require",
+        "not safe to set security.authorization = enforce",
+        "User:ANONYMOUS",
+    ] {
+        assert!(status.stdout.contains(words), "{words}: {status:#?}");
+    }
+
+    let builder = Client::builder(stage.cluster.bootstrap()).connect_timeout(WAIT_MAX);
+    let builder = builder.tls(Tls::new().ca(admin.join("ca.pem")));
+    let shop = builder.credentials(Credentials::token(token)).connect().await.unwrap();
+    let shop = Sender::start(shop, "token").await;
+    let billing = connect(&stage, Some(&certs.join("clients/billing"))).await.unwrap();
+    let billing = Sender::start(billing, "certificate").await;
+    let (sent_plain, secure) = (plain.finish().await, [&shop, &billing]);
+    restart_all(&mut stage, &certs, ["require", "enforce"], &secure).await;
+    let status = administer(&stage, &admin, "security status").succeeded().stdout;
+    assert!(status.contains("every broker enforces ACLs"), "{status}");
     let rejected = connect(&stage, None).await.unwrap_err().to_string();
     assert!(rejected.contains("requires TLS"), "{rejected}");
 
@@ -53,7 +76,11 @@ async fn no_send_fails_and_no_record_is_lost() {
     let rejected = connect(&stage, Some(&old)).await.unwrap_err().to_string();
     assert!(rejected.contains("does not trust the CA that signed our certificate"), "{rejected}");
 
-    let sent = BTreeMap::from([("plain", sent_plain), ("secure", secure.finish().await)]);
+    let sent = [
+        ("plain", sent_plain),
+        ("token", shop.finish().await),
+        ("certificate", billing.finish().await),
+    ];
     let client = connect(&stage, Some(&admin)).await.unwrap();
     let stored = within("the topic is read", read_numbers(&client)).await;
     for (name, count) in sent {
@@ -115,8 +142,22 @@ async fn connect(stage: &Stage, files: Option<&Path>) -> Result<Client, Error> {
     builder.tls(tls.certificate(dir.join("client.pem"), dir.join("client.key"))).connect().await
 }
 
-/// Restarts each broker with this mode on its client and internal listeners.
-async fn restart_all(stage: &mut Stage, certs: &Path, mode: &str, sender: &Sender) {
+/// Runs a command over TLS with the token of the administrator, whose files are in `admin`.
+fn administer(stage: &Stage, admin: &Path, line: &str) -> Ended {
+    let [ca, token] = ["ca.pem", "token"].map(|name| admin.join(name).display().to_string());
+    let flags =
+        ["-b", &stage.cluster.bootstrap().join(","), "--tls-ca", &ca, "--token-file", &token];
+    run(&Vec::from_iter(line.split_whitespace().chain(flags)))
+}
+
+/// Restarts each broker with a TLS mode on its client and internal listeners, and an authorization
+/// mode.
+async fn restart_all(
+    stage: &mut Stage,
+    certs: &Path,
+    [mode, authorization]: [&str; 2],
+    senders: &[&Sender],
+) {
     for id in 1..=3 {
         let file = |name| certs.join(format!("broker-{id}/{name}")).display().to_string();
         let variables = [
@@ -124,22 +165,30 @@ async fn restart_all(stage: &mut Stage, certs: &Path, mode: &str, sender: &Sende
             ("CLIENT_TLS_CERT", file("server.pem")),
             ("CLIENT_TLS_KEY", file("server.key")),
             ("CLIENT_TLS_CLIENT_CA", file("clients-ca.pem")),
-            ("CLIENT_TLS_CLIENT_AUTH", "required".to_owned()),
+            ("CLIENT_TLS_CLIENT_AUTH", "optional".to_owned()),
             ("INTERNAL_TLS_MODE", mode.to_owned()),
             ("INTERNAL_TLS_CERT", file("broker.pem")),
             ("INTERNAL_TLS_KEY", file("broker.key")),
             ("INTERNAL_TLS_CLIENT_CA", file("brokers-ca.pem")),
         ];
         let variables = variables.map(|(name, value)| (format!("TIDELOG_LISTENER_{name}"), value));
-        stage.cluster.broker_mut(id).set_variables(variables.into());
-        restart(stage, id, sender).await;
+        let security = [
+            ("AUTHORIZATION", authorization.to_owned()),
+            ("ADMIN_TOKEN_SHA256", fs::read_to_string(file("admin-token.sha256")).unwrap()),
+            ("ADMINS", "User:CN=admin".to_owned()),
+        ];
+        let security = security.map(|(name, value)| (format!("TIDELOG_SECURITY_{name}"), value));
+        stage.cluster.broker_mut(id).set_variables(variables.into_iter().chain(security).collect());
+        restart(stage, id, senders).await;
     }
 }
 
-async fn restart(stage: &mut Stage, id: u32, sender: &Sender) {
+async fn restart(stage: &mut Stage, id: u32, senders: &[&Sender]) {
     stage.cluster.broker_mut(id).stop(WAIT_MAX).await.unwrap();
     stage.start_all().await;
-    sender.wait_for_more_acks().await;
+    for sender in senders {
+        sender.wait_for_more_acks().await;
+    }
 }
 
 fn log(stage: &Stage, id: u32) -> String {
