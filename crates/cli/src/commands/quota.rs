@@ -3,8 +3,9 @@
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
+use indicatif::HumanBytes;
 use serde::Serialize;
-use tidelog_broker::config::{ByteSize, parse_size};
+use tidelog_broker::config::parse_size;
 use tidelog_client::security::{Quota, QuotaChange};
 use tidelog_types::user::QuotaKey;
 
@@ -191,7 +192,7 @@ impl View {
             self.user.clone().unwrap_or_else(|| "<default>".to_owned()),
             self.key.to_owned(),
             self.value.to_string(),
-            if is_bytes { format!("{}/s", ByteSize(self.value)) } else { "-".to_owned() },
+            if is_bytes { format!("{}/s", HumanBytes(self.value)) } else { "-".to_owned() },
         ]
     }
 }

@@ -25,6 +25,9 @@ const OTHER_VARIABLES: [&str; 14] = [
     "TIDELOG_PYTHON",       // end-to-end tests
 ];
 
+/// Keys of Kafka's clients that look like keys of our `security` section.
+const KAFKA_KEYS: [&str; 1] = ["security.protocol"];
+
 /// The configuration keys and environment variables that exist.
 pub(super) struct Known {
     keys: BTreeSet<String>,
@@ -83,7 +86,7 @@ impl Known {
         // A name with more dots belongs to another program, such as Kafka's
         // `log.flush.interval.messages`.
         let is_near = |key: &&String| key.starts_with(&prefix) && dots(name) <= dots(key);
-        !rest.is_empty() && self.keys.iter().any(|key| is_near(&key))
+        !rest.is_empty() && !KAFKA_KEYS.contains(&name) && self.keys.iter().any(|key| is_near(&key))
     }
 
     /// Returns whether `name` is a key, a section, or a key prefix followed by `*`.
