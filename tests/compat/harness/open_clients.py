@@ -37,17 +37,20 @@ class OpenClient(ABC):
 
 
 class OpenProducer(OpenClient):
-    """Keeps one record in flight."""
+    """Sends one record at a time, with pauses that leave CPU time for the brokers."""
+
+    PAUSE_S = 0.1
 
     def __init__(self, clients: Rdkafka, topic: str, partition: int) -> None:
         super().__init__()
         self._topic, self._partition = topic, partition
+        self._next_send = 0.0
         self._producer = clients.producer(error_cb=self._on_kafka_error)
         self._producer.list_topics(topic, TIMEOUT_S)
 
     def step(self) -> None:
         self._producer.poll(0)
-        if len(self._producer) == 0 and self.error is None:
+        if len(self._producer) == 0 and self.error is None and time.monotonic() > self._next_send:
             self._producer.produce(
                 self._topic, b"open", partition=self._partition, on_delivery=self._on_delivery
             )
@@ -59,6 +62,7 @@ class OpenProducer(OpenClient):
         del self._producer
 
     def _on_delivery(self, error: KafkaError | None, _: object) -> None:
+        self._next_send = time.monotonic() + self.PAUSE_S
         if error:
             self._on_kafka_error(error)
         else:

@@ -184,6 +184,9 @@ def test_kafkajs_reports_a_wrong_password(
 def test_java_produces_and_consumes(
     java: Java, login: Login, topic: str, group: str, jars: str
 ) -> None:
+    if jars == "kafka3":
+        # Its token retriever needs Jackson, which kafka-clients does not bring.
+        login = replace(login, token_url=None)
     run(java("producesAndConsumes", login, topic, group, jars=jars))
 
 

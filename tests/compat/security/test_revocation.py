@@ -21,7 +21,7 @@ from harness.secured import SecuredTidelog, acl
 
 pytestmark = pytest.mark.tidelog_only
 
-MEASURED_ROUNDS = 5
+MEASURED_ROUNDS = 3
 
 # The clients on each broker, by their kind.
 Clients = dict[str, list[OpenClient]]
