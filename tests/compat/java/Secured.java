@@ -121,9 +121,27 @@ record Secured(Clients clients, String topic, String group, List<String> config)
             Clients.poll(consumer, 1);
             System.out.println("open");
             printFailure(() -> Clients.poll(consumer, Integer.MAX_VALUE));
-            printFailure(() -> Check.eventually("a failed send", () -> send(producer, "more") < 0));
+            printFailure(() -> sendUntilFailure(producer));
             // Closing would wait for the coordinator, which no longer admits the consumer.
             Runtime.getRuntime().halt(0);
+        }
+    }
+
+    private void sendUntilFailure(KafkaProducer<String, String> producer) throws Exception {
+        while (true) {
+            var sent = producer.send(new ProducerRecord<>(topic, "more"));
+            Check.eventually(
+                    "a response or a failed login",
+                    () ->
+                            sent.isDone()
+                                    || metric(producer.metrics(), "failed-authentication-total")
+                                            > 0);
+            // After a failed login, the producer retries a record until delivery.timeout.ms. Only
+            // a call that waits for metadata throws the cause.
+            if (!sent.isDone()) {
+                producer.partitionsFor(topic + "-unknown");
+            }
+            sent.get();
         }
     }
 
@@ -145,8 +163,8 @@ record Secured(Clients clients, String topic, String group, List<String> config)
                 .orElseThrow();
     }
 
-    private long send(KafkaProducer<String, String> producer, String value) throws Exception {
-        return producer.send(new ProducerRecord<>(topic, value)).get().offset();
+    private void send(KafkaProducer<String, String> producer, String value) throws Exception {
+        producer.send(new ProducerRecord<>(topic, value)).get();
     }
 
     private KafkaProducer<String, String> producer() {
