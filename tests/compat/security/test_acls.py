@@ -60,6 +60,7 @@ def prefix(cluster: SecuredTidelog, rdkafka: Rdkafka, login: Login, group: str) 
     return name
 
 
+@pytest.mark.slow
 def test_librdkafka_is_denied_a_topic(
     rdkafka_as: RdkafkaAs, login: Login, denied_topic: str, group: str
 ) -> None:
@@ -72,7 +73,8 @@ def test_librdkafka_is_denied_a_topic(
         poll(consumer, 1)
 
 
-@pytest.mark.parametrize("protocol", slow_except(PROTOCOLS, "consumer"))
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_librdkafka_is_denied_a_group(
     rdkafka_as: RdkafkaAs, login: Login, topic: str, denied_group: str, protocol: str
 ) -> None:

@@ -45,9 +45,7 @@ def kcat(installed: Installed, cluster: SecuredTidelog, login: Login) -> Command
     return [*installed.kcat(), "-b", cluster.bootstrap, *(f"-X{k}={v}" for k, v in config.items())]
 
 
-@pytest.mark.parametrize(
-    "method", slow_except(METHODS, "SCRAM-SHA-512", "OAUTHBEARER jwt", "certificate")
-)
+@pytest.mark.parametrize("method", slow_except(METHODS, "SCRAM-SHA-512", "OAUTHBEARER jwt"))
 def test_librdkafka_produces_and_consumes(
     rdkafka_as: RdkafkaAs, login: Login, topic: str, group: str
 ) -> None:
@@ -87,7 +85,7 @@ def test_kcat_reports_a_wrong_password(
         assert not process.lines()
 
 
-@pytest.mark.parametrize("method", slow_except(HTTP_METHODS, "PLAIN password", "OAUTHBEARER token"))
+@pytest.mark.parametrize("method", slow_except(HTTP_METHODS, "OAUTHBEARER token"))
 def test_grpcio_produces_and_consumes_through_every_broker(
     cluster: SecuredTidelog, login: Login, topic: str, group: str
 ) -> None:

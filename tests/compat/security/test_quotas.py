@@ -30,6 +30,7 @@ def limit(cluster: SecuredTidelog, login: Login, key: str, value: int = BYTES_PE
     cluster.security("SetQuotas", quotas=[{"user": login.user, "key": key, "value": value}])
 
 
+@pytest.mark.slow
 def test_a_librdkafka_producer_is_throttled(
     cluster: SecuredTidelog, rdkafka: Rdkafka, rdkafka_as: RdkafkaAs, login: Login, topic: str
 ) -> None:
