@@ -72,11 +72,23 @@ pub fn verify_password(verifier: &ScramVerifier, password: &str) -> bool {
 
 /// A verifier for a user that doesn't exist, which no password matches. Its salt depends only on
 /// `seed` and the arguments, so a client that doesn't know `seed` cannot tell it from a real one.
+///
+/// Kafka's admin clients choose their own iteration count and salt length, so the decoy copies both
+/// from one of the `real` verifiers.
 #[must_use]
-pub fn decoy(mechanism: ScramMechanism, seed: &str, user: &str) -> ScramVerifier {
-    let salt = sign(mechanism, seed.as_bytes(), user)[..SALT_BYTES].to_vec();
-    let key = vec![0; mechanism.key_bytes()];
-    ScramVerifier::new(mechanism, ITERATIONS, salt, [key.clone(), key])
+pub fn decoy(
+    mechanism: ScramMechanism,
+    seed: &str,
+    user: &str,
+    real: &[&ScramVerifier],
+) -> ScramVerifier {
+    let mut random = (0..).flat_map(|n| sign(mechanism, seed.as_bytes(), &format!("{n},{user}")));
+    let choice = random.by_ref().take(4).fold(0, |choice, byte| choice << 8 | usize::from(byte));
+    let like = real.get(choice % real.len().max(1));
+    let (iterations, salt_bytes) =
+        like.map_or((ITERATIONS, SALT_BYTES), |it| (it.iterations, it.salt.len()));
+    let (salt, key) = (random.take(salt_bytes).collect(), vec![0; mechanism.key_bytes()]);
+    ScramVerifier::new(mechanism, iterations, salt, [key.clone(), key])
 }
 
 /// The client's first message.
@@ -287,8 +299,16 @@ mod tests {
 
     #[test]
     fn a_decoy_has_a_stable_salt_and_no_password() {
-        let salt = |user| decoy(MECHANISM, "seed", user).salt;
+        let salt = |user| decoy(MECHANISM, "seed", user, &[]).salt;
         assert!(salt("a") == salt("a") && salt("a") != salt("b"));
-        assert!(!verify_password(&decoy(MECHANISM, "seed", "a"), ""));
+        assert!(!verify_password(&decoy(MECHANISM, "seed", "a", &[]), ""));
+    }
+
+    #[test]
+    fn a_decoy_has_the_parameters_of_a_real_verifier() {
+        let real = from_salted_password(MECHANISM, b"key", vec![1; 100], 4_096);
+        let decoy = decoy(MECHANISM, "seed", "a", &[&real]);
+        assert_eq!((decoy.iterations, decoy.salt.len()), (4_096, 100));
+        assert_ne!(decoy.salt, real.salt);
     }
 }

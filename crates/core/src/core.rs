@@ -15,7 +15,7 @@ use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
 use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
-use crate::config::{Config, KafkaConfig, Settings};
+use crate::config::{AuthorizationMode, Config, KafkaConfig, Settings};
 use crate::coordinator::{Lags, Sessions};
 use crate::environment::Environment;
 use crate::limits;
@@ -53,6 +53,8 @@ pub struct Core {
     pub(crate) subscribed: Arc<Budget>,
     /// The memory budget for partially received requests and large unsent responses.
     received: Arc<Budget>,
+    /// The same budget for the calls that need no credentials.
+    open_calls_received: Arc<Budget>,
     /// Limits how many large decompressions run concurrently. Validating a large produced batch
     /// takes a permit, and so does decoding batches for `FetchRecords`.
     pub(crate) decompression_slots: Arc<Semaphore>,
@@ -108,6 +110,7 @@ impl Core {
             fetched: Budget::new(fetched.bytes()),
             subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),
             received: Budget::new(received.bytes()),
+            open_calls_received: Budget::new(limits::OPEN_CALLS_BYTES_MAX),
             decompression_slots: Arc::new(Semaphore::new(limits::DECOMPRESSIONS_MAX)),
             validation_slots: Arc::new(Semaphore::new(validations_max)),
             phase: watch::Sender::new(Phase::Waiting("the other brokers".into())),
@@ -203,6 +206,21 @@ impl Core {
     /// If `limits.calls` are open already.
     pub fn admit_call(&self) -> Result<GaugeGuard, Error> {
         self.counters.calls.admit(self.config.limits.calls as usize, "calls (limits.calls)")
+    }
+
+    /// Like [`Core::admit_call`], for a health check or reflection call, which needs no
+    /// credentials. Also returns the budget for the call's memory. While ACLs are enforced, these
+    /// calls have their own limits, so that they cannot crowd out the authenticated clients.
+    ///
+    /// # Errors
+    /// If too many are open already.
+    pub fn admit_open_call(&self) -> Result<(GaugeGuard, &Arc<Budget>), Error> {
+        if self.authorization() != AuthorizationMode::Enforce {
+            return Ok((self.admit_call()?, &self.received));
+        }
+        let calls = &self.security.open_calls;
+        let permit = calls.admit(limits::OPEN_CALLS_MAX, "calls without credentials")?;
+        Ok((permit, &self.open_calls_received))
     }
 
     /// The number of calls that [`Core::admit_call`] admitted and that are still open.

@@ -26,7 +26,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 use tower::Service;
 
-use tidelog_core::{Budget, Core, Reservation, exhausted, limits};
+use tidelog_core::{Budget, Core, Reservation, Session, exhausted, limits};
 
 /// The gRPC methods that take a stream of requests. Their clients may stay idle between messages.
 /// For all other methods, the client must send one message and then end the request.
@@ -66,11 +66,14 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let permit = match self.core.admit_call() {
-            Ok(permit) => permit,
+        let admitted = match request.extensions().get::<Session>() {
+            Some(_) => self.core.admit_call().map(|permit| (permit, self.core.receive_budget())),
+            None => self.core.admit_open_call(),
+        };
+        let (permit, received) = match admitted {
+            Ok((permit, budget)) => (permit, Arc::clone(budget)),
             Err(error) => return Box::pin(async move { Ok(Status::from(error).into_http()) }),
         };
-        let received = Arc::clone(self.core.receive_budget());
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let streams = STREAMS.contains(&method);
         let memory = (!streams).then(|| received.empty());

@@ -2,7 +2,8 @@
 //!
 //! `services` maps each RPC to a [`Session`](tidelog_core::Session) method. `produce` and `fetch`
 //! implement the two streams that carry record batches. A client's call first passes
-//! `authentication`, which opens its session, `admission`, which bounds memory, and `lifecycle`, which handles a starting or stopping broker.
+//! `authentication`, which opens its session, `admission`, which bounds memory, and `lifecycle`,
+//! which handles a starting or stopping broker.
 
 mod admission;
 mod authentication;

@@ -128,7 +128,8 @@ impl Incoming {
             let delay =
                 || session.filter(|_| has_produced).map(|it| it.quota_delay(QuotaKey::ProduceRate));
             while let Some(delay) = delay().filter(|delay| !delay.is_zero()) {
-                sleep(delay).await;
+                // The quota may be raised meanwhile.
+                sleep(delay.min(limits::QUOTA_WAIT_MAX)).await;
             }
             frames.has_next().await
         };

@@ -83,9 +83,11 @@ impl Producer {
             return ready(Ok(encode_response(correlation_id, cx.version, &response).into()))
                 .boxed();
         }
+        // Wait only once, so that a request is served whole.
+        let quota = self.appender.wait_for_quota(deadline).await;
         let mut topics = Vec::with_capacity(request.topic_data.len());
         for data in request.topic_data {
-            topics.push(self.queue(&cx, data, frame_bytes, deadline).await);
+            topics.push(self.queue(&cx, data, frame_bytes, &quota, deadline).await);
         }
         let retrying = Arc::clone(&self.retrying);
         async move {
@@ -108,6 +110,7 @@ impl Producer {
         cx: &Context,
         data: TopicProduceData,
         frame_bytes: usize,
+        quota: &Result<(), Error>,
         deadline: Instant,
     ) -> QueuedTopic {
         let topic = Topic::resolve(&cx.session, cx.version, &data.name, data.topic_id);
@@ -116,7 +119,7 @@ impl Producer {
             let batch = detach(partition.records.into_bytes(), frame_bytes);
             let info = Info::read(&batch).ok().filter(Info::has_producer);
             let sequence = info.map(|info| (info.producer_id.0, info.base_sequence));
-            let ack = match topic.partition(partition.index) {
+            let ack = match quota.clone().and_then(|()| topic.partition(partition.index)) {
                 Ok(at) => self.appender.append_when_ready(at, batch, deadline).await,
                 Err(error) => ready(Err(error)).boxed(),
             };
@@ -213,10 +216,14 @@ fn acked(index: i32, ack: &Ack) -> PartitionProduceResponse {
 
 fn failed(index: i32, error: &Error, redirects: &mut Redirects) -> PartitionProduceResponse {
     let current_leader = redirects.leader(error);
+    let error_code = errors::partition_code(error);
+    // A denial names the topic, and a request by topic id must not learn that name.
+    let is_denied = error_code == code::TOPIC_AUTHORIZATION_FAILED;
+    let message = if is_denied { "not authorized to write to the topic" } else { &error.message };
     PartitionProduceResponse {
-        error_message: Some(error.message.clone()),
+        error_message: Some(message.to_owned()),
         current_leader,
-        ..rejected(index, errors::partition_code(error))
+        ..rejected(index, error_code)
     }
 }
 

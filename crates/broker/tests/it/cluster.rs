@@ -161,17 +161,27 @@ impl Cluster {
 
     /// The value of one of a broker's metrics.
     pub(crate) async fn metric(&self, id: u32, name: &str) -> u64 {
-        let page = self.metrics(id).await;
+        self.metric_as(id, "none", name).await
+    }
+
+    /// The value of a metric, read with a token.
+    pub(crate) async fn metric_as(&self, id: u32, token: &str, name: &str) -> u64 {
+        let page = self.metrics_as(id, token).await;
         let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.unwrap_or_else(|| panic!("no {name} in {page}")).parse().unwrap()
     }
 
     /// A broker's full metrics page.
     pub(crate) async fn metrics(&self, id: u32) -> String {
+        self.metrics_as(id, "none").await
+    }
+
+    async fn metrics_as(&self, id: u32, token: &str) -> String {
         let http = self.seats[id as usize - 1].config.listener.http.bind.to_string();
         let mut stream = TcpStream::connect(http).await.unwrap();
-        let request = b"GET /metrics HTTP/1.1\r\nhost: h\r\nconnection: close\r\n\r\n";
-        stream.write_all(request).await.unwrap();
+        let request =
+            format!("GET /metrics HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {token}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.unwrap();
         let (head, page) = answer.split_once("\r\n\r\n").unwrap();
@@ -270,5 +280,14 @@ pub(crate) async fn until<T>(mut check: impl FnMut() -> Result<T, String>) -> T 
             Err(complaint) => assert!(begun.elapsed() < WAIT_MAX, "still: {complaint}"),
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Polls until `holds` returns true.
+pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let begun = std::time::Instant::now();
+    while !holds().await {
+        assert!(begun.elapsed() < WAIT_MAX, "timed out waiting until {what}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

@@ -16,6 +16,7 @@ mod produce_and_fetch;
 mod rates;
 mod raw;
 mod records;
+mod security;
 mod structured;
 mod subscribe;
 mod tls;
@@ -23,3 +24,17 @@ mod topics;
 mod unanswered;
 mod upgrades;
 mod windows;
+
+/// Builds a message from some of its fields.
+macro_rules! with {
+    ($($path:ident)::+ { $($field:ident: $value:expr),* }) => {{
+        #[allow(clippy::field_reassign_with_default, clippy::useless_conversion, reason = "generic")]
+        let message = {
+            let mut message = <$($path)::+>::default();
+            $(message.$field = $value.into();)*
+            message
+        };
+        message
+    }};
+}
+pub(crate) use with;

@@ -8,7 +8,7 @@ use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::trim_partitions_result::Result as Trimmed;
 use tidelog_proto::v1::{SeekGroupRequest, SeekTarget, TrimPartitionsItem, TrimPartitionsRequest};
 
-use crate::cluster::{Cluster, WAIT_MAX};
+use crate::cluster::{Cluster, WAIT_MAX, eventually};
 use crate::records::{Produce, batch, read_all};
 
 /// A sample: labels and value.
@@ -114,7 +114,9 @@ async fn place(cluster: &Cluster, group: &str, targets: &[(u32, i64)]) {
         targets: targets.iter().map(target).collect(),
         ..SeekGroupRequest::default()
     };
-    GroupServiceClient::new(cluster.channel(1).await).seek_group(request).await.unwrap();
+    let mut groups = GroupServiceClient::new(cluster.channel(1).await);
+    eventually("the seek succeeds", async || groups.seek_group(request.clone()).await.is_ok())
+        .await;
 }
 
 /// The metrics listed in `docs/metrics.md`, except the process metrics.

@@ -270,8 +270,22 @@ pub const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// attempt from the same address for this long.
 pub const LOGIN_FAILURE_DELAY: Duration = Duration::from_millis(100);
 
-/// How long a password login waits for earlier ones from the same address.
+/// How long a wrong password that the broker had to hash holds up the next hash, from any address.
+/// SCRAM needs no hash on the broker.
+pub const LOGIN_HASH_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a password login waits for earlier ones.
 pub const LOGIN_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The most concurrent health checks and reflection calls while ACLs are enforced.
+pub const OPEN_CALLS_MAX: usize = 1_024;
+
+/// The most memory for the partially received requests of those calls.
+pub const OPEN_CALLS_BYTES_MAX: usize = 1 << 20;
+
+/// How long a call waits for its quota while it holds a permit. After that, the client must wait
+/// instead, so that throttled calls don't use up the limit of concurrent calls.
+pub const QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The most password logins that may wait on a broker.
 pub const LOGINS_MAX: usize = 1_024;

@@ -387,9 +387,19 @@ fn rows() -> Vec<Row> {
             "the next login waits",
         ),
         row(
+            "time between wrong passwords from all addresses, except with SCRAM",
+            time(LOGIN_HASH_INTERVAL),
+            "the next login waits",
+        ),
+        row(
             "wait of a password login for earlier ones",
             time(LOGIN_WAIT_MAX),
             "`RESOURCE_EXHAUSTED`; a Kafka connection is closed",
+        ),
+        row(
+            "gRPC health checks and reflection calls at once, with `enforce`",
+            OPEN_CALLS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`",
         ),
         row(
             "waiting password logins",

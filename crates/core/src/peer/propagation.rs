@@ -50,5 +50,5 @@ pub(crate) async fn confirm(core: &Core, cluster: &Cluster) -> Vec<u32> {
     };
     let others: Vec<_> =
         machine.brokers().map(|it| it.id).filter(|id| *id != cluster.me.broker).collect();
-    join_all(others.into_iter().map(|id| unconfirmed(id))).await.into_iter().flatten().collect()
+    join_all(others.into_iter().map(unconfirmed)).await.into_iter().flatten().collect()
 }

@@ -51,7 +51,7 @@ use self::throttle::LoginThrottle;
 use crate::Core;
 use crate::cluster::Cluster;
 use crate::config::AuthorizationMode;
-use crate::metrics::counters::Counter;
+use crate::metrics::counters::{Counter, Gauge};
 use crate::tls::warnings::Warnings;
 
 /// The security state of one broker.
@@ -63,6 +63,8 @@ pub(crate) struct Security {
     pub(crate) denials: Denials,
     pub(crate) oidc: Oidc,
     pub(crate) throttle: LoginThrottle,
+    /// The open calls that need no credentials.
+    pub(crate) open_calls: Arc<Gauge>,
     usages: Usages,
     login_warnings: Warnings,
     pub(crate) failed_logins: Counter,

@@ -82,7 +82,7 @@ impl Authenticator {
         let turn = throttle.turn(self.transport.host).await?;
         let (verifier, password) = (self.verifier(user, ScramMechanism::ALL)?, password.to_owned());
         let verify = move || scram::verify_password(&verifier, &password).then_some(verifier);
-        let verifier = throttle.hash(&self.core.env, verify).await?;
+        let verifier = throttle.check_password(throttle.hash(&self.core.env, verify)).await?;
         let verifier = verifier.ok_or_else(|| self.wrong_password(user))?;
         turn.succeed();
         Ok(Login::new(user, Proof::Password(verifier)))
@@ -95,7 +95,9 @@ impl Authenticator {
             self.core.config.security.admin_token_sha256.first().map(ToString::to_string);
         let tables = self.core.security_tables()?;
         let seed = format!("{}{}", self.core.cluster()?.id, admin_hash.unwrap_or_default());
-        let decoy = scram::decoy(mechanisms[0], &seed, user);
+        let real = tables.users().filter_map(|(_, user)| user.verifier(mechanisms[0]));
+        let real: Vec<&ScramVerifier> = real.map(|verifier| &**verifier).collect();
+        let decoy = scram::decoy(mechanisms[0], &seed, user, &real);
         let stored = mechanisms.iter().find_map(|it| tables.user(user)?.verifier(*it));
         Ok(stored.map_or(decoy, |stored| ScramVerifier::clone(stored)))
     }

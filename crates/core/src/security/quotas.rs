@@ -51,9 +51,9 @@ impl Bucket {
 
 impl Usage {
     /// Adds `amount` to a bucket, and returns how long the next request must wait.
-    fn charge(&self, key: QuotaKey, rate: u64, amount: usize) -> Duration {
+    fn charge(&self, key: QuotaKey, rate: u64, amount: f64) -> Duration {
         let (mut buckets, rate) = (self.buckets.locked(), rate as f64);
-        let level = buckets.get(&key).map_or(0.0, |bucket| bucket.level_now()) + amount as f64;
+        let level = buckets.get(&key).map_or(0.0, |bucket| bucket.level_now()) + amount;
         buckets.insert(key, Bucket { level, rate, updated: Instant::now() });
         Duration::from_secs_f64((level / rate - 1.0).max(0.0))
     }
@@ -94,14 +94,23 @@ impl Session {
     /// How long the caller's next request must wait to stay within the rate `key`.
     #[must_use]
     pub fn quota_delay(&self, key: QuotaKey) -> Duration {
-        self.add_usage(key, 0).min(QUOTA_DELAY_MAX)
+        self.add_usage(key, 0.0).min(QUOTA_DELAY_MAX)
     }
 
     /// Counts `amount` against the caller's rate `key`.
     pub(crate) fn charge(&self, key: QuotaKey, amount: usize) {
-        if !self.add_usage(key, amount).is_zero() {
+        if !self.add_usage(key, amount as f64).is_zero() {
             self.core.security.over_quota.add(1);
         }
+    }
+
+    /// Takes back a charge for something that the caller did not get.
+    pub(crate) fn refund(&self, key: QuotaKey, amount: usize) {
+        self.add_usage(key, -(amount as f64));
+    }
+
+    pub(crate) fn has_quota(&self, key: QuotaKey) -> bool {
+        self.login.usage.is_some() && quota(&self.core, self.login.user(), key).is_some()
     }
 
     /// Waits until the caller is within the rate `key`. Fails at once if that would take beyond
@@ -112,7 +121,7 @@ impl Session {
         deadline: Instant,
     ) -> Result<(), Error> {
         loop {
-            match self.add_usage(key, 0) {
+            match self.add_usage(key, 0.0) {
                 Duration::ZERO => return Ok(()),
                 delay if delay >= deadline.saturating_duration_since(Instant::now()) => {
                     return Err(exceeded(self.login.user(), key, delay.min(QUOTA_DELAY_MAX)));
@@ -122,7 +131,7 @@ impl Session {
         }
     }
 
-    fn add_usage(&self, key: QuotaKey, amount: usize) -> Duration {
+    fn add_usage(&self, key: QuotaKey, amount: f64) -> Duration {
         let Some(usage) = &self.login.usage else { return Duration::ZERO };
         let rate = quota(&self.core, self.login.user(), key);
         rate.map_or(Duration::ZERO, |rate| usage.charge(key, rate, amount))
@@ -145,19 +154,23 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_bucket_allows_one_second_of_burst_and_follows_a_new_rate() {
         let (usage, key) = (Usage::default(), QuotaKey::ProduceRate);
-        assert_eq!(usage.charge(key, 100, 100), Duration::ZERO);
-        assert_eq!(usage.charge(key, 100, 400), Duration::from_secs(4));
-        assert_eq!(usage.charge(QuotaKey::FetchRate, 100, 0), Duration::ZERO);
+        assert_eq!(usage.charge(key, 100, 100.0), Duration::ZERO);
+        assert_eq!(usage.charge(key, 100, 400.0), Duration::from_secs(4));
+        assert_eq!(usage.charge(QuotaKey::FetchRate, 100, 0.0), Duration::ZERO);
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(usage.charge(key, 200, 0), Duration::from_secs(1));
+        assert_eq!(usage.charge(key, 200, 0.0), Duration::from_secs(1));
         sleep(Duration::from_secs(3_600)).await;
-        assert_eq!(usage.charge(key, 200, 400), Duration::from_secs(1), "idle time earns nothing");
+        assert_eq!(
+            usage.charge(key, 200, 400.0),
+            Duration::from_secs(1),
+            "idle time earns nothing"
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_idle_users_are_forgotten() {
         let usages = Usages::default();
-        usages.of("in debt").charge(QuotaKey::ProduceRate, 1, 10);
+        usages.of("in debt").charge(QuotaKey::ProduceRate, 1, 10.0);
         let _connected = usages.of("connected");
         (0..1_000).for_each(|n| drop(usages.of(&n.to_string())));
         let known = usages.0.locked();

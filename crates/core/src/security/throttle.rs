@@ -3,25 +3,33 @@
 //! The password attempts of one source address run one at a time, and each failure holds up the
 //! next attempt. Tokens cannot be guessed and are cheap to verify, so they skip that queue: a flood
 //! of wrong passwords doesn't delay the clients with tokens behind the same address.
+//!
+//! A password that is sent as it is, unlike a SCRAM proof, costs the broker a slow hash. Those
+//! attempts also pass a queue that all sources share, so many addresses together cannot take the
+//! CPU time from the authenticated clients.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::limits::{LOGIN_FAILURE_DELAY, LOGIN_WAIT_MAX, LOGINS_MAX, LOGINS_PER_SOURCE_MAX};
+use crate::limits::{
+    LOGIN_FAILURE_DELAY, LOGIN_HASH_INTERVAL, LOGIN_WAIT_MAX, LOGINS_MAX, LOGINS_PER_SOURCE_MAX,
+};
 use crate::metrics::counters::Gauge;
 use crate::{Environment, Error, GaugeGuard, exhausted};
 
-/// A source's queue. It holds the time before which the next attempt may not start.
+/// A queue of attempts. It holds the time before which the next attempt may not start.
 type Queue = Arc<tokio::sync::Mutex<Instant>>;
 
 #[derive(Debug)]
 pub(crate) struct LoginThrottle {
     sources: Mutex<HashMap<Option<IpAddr>, Queue>>,
+    all_sources: Queue,
     attempts: Arc<Gauge>,
     delayed_failures: Arc<Gauge>,
     /// One permit, so that hashing never takes more than one thread.
@@ -46,7 +54,8 @@ impl Turn {
 impl Default for LoginThrottle {
     fn default() -> Self {
         let (sources, attempts, delayed_failures) = Default::default();
-        Self { sources, attempts, delayed_failures, hashing: Arc::new(Semaphore::new(1)) }
+        let (all_sources, hashing) = (Arc::new(Instant::now().into()), Arc::new(Semaphore::new(1)));
+        Self { sources, all_sources, attempts, delayed_failures, hashing }
     }
 }
 
@@ -59,13 +68,19 @@ impl LoginThrottle {
             return Err(busy());
         }
         let _attempt = self.attempts.admit(LOGINS_MAX, "password logins")?;
-        let mut not_before =
-            timeout(LOGIN_WAIT_MAX, queue.lock_owned()).await.map_err(|_| busy())?;
-        if *not_before > Instant::now() {
-            sleep_until(*not_before).await;
-        }
-        *not_before = Instant::now() + LOGIN_FAILURE_DELAY;
+        let not_before = wait_in(queue, LOGIN_FAILURE_DELAY).await.ok_or_else(busy)?;
         Ok(Turn { not_before, _attempt })
+    }
+
+    /// Runs `check`, which hashes a client's password and returns `None` if it is wrong.
+    pub(super) async fn check_password<T>(
+        &self,
+        check: impl Future<Output = Result<Option<T>, Error>>,
+    ) -> Result<Option<T>, Error> {
+        let waited = wait_in(Arc::clone(&self.all_sources), LOGIN_HASH_INTERVAL).await;
+        let mut not_before =
+            waited.ok_or_else(|| exhausted("too many wrong passwords: retry later"))?;
+        Ok(check.await?.inspect(|_| *not_before = Instant::now()))
     }
 
     fn queue(&self, host: Option<IpAddr>) -> Queue {
@@ -104,6 +119,17 @@ impl LoginThrottle {
     }
 }
 
+/// Waits for the head of `queue`, and holds up the next attempt for `delay`. Returns `None` if the
+/// wait is too long.
+async fn wait_in(queue: Queue, delay: Duration) -> Option<OwnedMutexGuard<Instant>> {
+    let mut not_before = timeout(LOGIN_WAIT_MAX, queue.lock_owned()).await.ok()?;
+    if *not_before > Instant::now() {
+        sleep_until(*not_before).await;
+    }
+    *not_before = Instant::now() + delay;
+    Some(not_before)
+}
+
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
@@ -120,6 +146,18 @@ mod tests {
         assert!(began.elapsed().is_zero());
         turn("2001:db8::2").await.succeed();
         assert_eq!(began.elapsed(), LOGIN_FAILURE_DELAY);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_wrong_password_delays_the_next_hash() {
+        let (throttle, began) = (LoginThrottle::default(), Instant::now());
+        let check = async |right: bool| {
+            throttle.check_password(async { Ok(right.then_some(())) }).await.unwrap();
+        };
+        join_all([true, true, false].map(check)).await;
+        assert!(began.elapsed().is_zero());
+        join_all([false, true, true].map(check)).await;
+        assert_eq!(began.elapsed(), 2 * LOGIN_HASH_INTERVAL);
     }
 
     #[tokio::test(start_paused = true)]

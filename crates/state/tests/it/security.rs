@@ -75,7 +75,7 @@ fn tables(acls: impl IntoIterator<Item = Acl>) -> SecurityTables {
 fn commands_and_snapshots_keep_their_format() {
     let command = Command::ChangeSecurity { changes: [additions(), deletions()].concat() };
     assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
-    check("bytes/metadata_change_security.hex", &hex(&command.encode()));
+    check("bytes/metadata_command_security.hex", &hex(&command.encode()));
     survives_corruption(&command.encode(), Command::decode);
 
     let mut machine = cluster(FeatureLevel::SECURITY);

@@ -5,6 +5,7 @@
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_core::admin::{Admin, AdminView};
+use tidelog_core::auth::Operation;
 use tidelog_kafka::code;
 use tidelog_kafka::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -26,7 +27,7 @@ pub(in crate::kafka) async fn elect_leaders(
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let admin = cx.session.admin(request.timeout_ms);
-    let view = match admin.view_for_moves().await {
+    let view = match admin.view_of_cluster(Operation::Alter).await {
         Ok(view) => view,
         Err(error) => {
             return ElectLeadersResponse { error_code: errors::code(&error), ..Default::default() };

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use tidelog_core::Session;
 use tidelog_core::admin::{Admin, AdminView, PartitionInfo};
+use tidelog_core::auth::Operation;
 use tidelog_core::limits::ADMIN_PARTITIONS_MAX;
 use tidelog_kafka::code;
 use tidelog_kafka::messages::alter_partition_reassignments::{
@@ -33,7 +34,7 @@ pub(in crate::kafka) async fn alter_partition_reassignments(
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let admin = cx.session.admin(request.timeout_ms);
-    let view = match admin.view_for_moves().await {
+    let view = match admin.view_of_cluster(Operation::Alter).await {
         Ok(view) => view,
         Err(error) => {
             let (error_code, error_message) = (errors::code(&error), Some(error.message));
@@ -127,7 +128,8 @@ pub(in crate::kafka) async fn list_partition_reassignments(
     cx: &Context,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let view = match cx.session.admin(request.timeout_ms).view().await {
+    let view = match cx.session.admin(request.timeout_ms).view_of_cluster(Operation::Describe).await
+    {
         Ok(view) => view,
         Err(error) => {
             let (error_code, error_message) = (errors::code(&error), Some(error.message));

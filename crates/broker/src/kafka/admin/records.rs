@@ -47,8 +47,7 @@ pub(in crate::kafka) async fn delete_records(
 
 /// As in Kafka, rejects deleting records from a topic whose `cleanup.policy` is only `compact`.
 fn check_topic(view: &AdminView, name: &str) -> Result<(), i16> {
-    let configs = view.configs(Some(name)).map_err(|error| errors::code(&error))?;
-    match configs.iter().any(|it| it.spec.name() == "cleanup.policy" && it.value() == "compact") {
+    match view.is_only_compacted(name).map_err(|error| errors::code(&error))? {
         true => Err(code::POLICY_VIOLATION),
         false => Ok(()),
     }

@@ -1,8 +1,5 @@
 //! `Metadata`.
 
-use std::sync::Arc;
-
-use tidelog_broker::access::AllowAll;
 use tidelog_kafka::code;
 use tidelog_kafka::messages::MetadataRequest;
 
@@ -71,7 +68,7 @@ async fn stopped_broker_leaves_the_broker_list_and_the_isr() {
 #[tokio::test(flavor = "multi_thread")]
 async fn broker_without_metadata_sends_clients_elsewhere() {
     let mut cluster = Cluster::prepare(3).await;
-    start_seat(cluster.seat(1), Arc::new(AllowAll)).await;
+    start_seat(cluster.seat(1)).await;
     let mut client = Client::connect(&cluster, 1).await;
     for version in [12, 13] {
         let produced = client.call(version, &produce_request(0, batch(&["a"], None))).await;

@@ -1,8 +1,7 @@
 //! The Kafka listener, tested with single requests. `tests/compat` tests it with real clients.
 
 mod admin;
-mod authorization;
-mod client;
+pub(crate) mod client;
 mod fetch;
 mod groups;
 mod metadata;

@@ -12,7 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::Code;
 
-use super::secured::{HOUR, Secured, eventually};
+use super::secured::{HOUR, Secured};
+use crate::cluster::eventually;
 use crate::cluster::{channel, create_topic};
 use crate::records::{Produce, batch, read_all};
 

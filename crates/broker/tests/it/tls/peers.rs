@@ -16,7 +16,8 @@ use tidelog_types::NodeId;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::secured::{HOUR, Secured, eventually};
+use super::secured::{HOUR, Secured};
+use crate::cluster::eventually;
 use crate::cluster::{WAIT_MAX, configs, until};
 
 #[track_caller]

@@ -140,12 +140,3 @@ where
         }
     }))
 }
-
-/// Polls until `holds` returns true.
-pub(super) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let begun = std::time::Instant::now();
-    while !holds().await {
-        assert!(begun.elapsed() < crate::cluster::WAIT_MAX, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}

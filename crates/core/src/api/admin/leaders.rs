@@ -91,7 +91,7 @@ impl Admin {
                 let forwarded = cluster.forward(leader.broker, &request, ATTEMPT_TIMEOUT).await;
                 forwarded.map_err(|err| err.or_else(no_leader))
             };
-            run_audited(&self.session, request, |request| forward(request)).await?
+            run_audited(&self.session, request, forward).await?
         };
         match response.results.pop().and_then(|result| result.result) {
             Some(Transferred::Leader(new)) if Some(new.broker_id) == to => Ok(new.leader_epoch),

@@ -90,10 +90,12 @@ impl Admin {
         })
     }
 
-    /// Like [`Admin::view`], for a request that moves replicas or leaders. Fails unless the caller
-    /// may do that.
-    pub async fn view_for_moves(&self) -> Result<AdminView, Error> {
-        self.session.authorize(Operation::Alter, Resource::Cluster)?;
+    /// Like [`Admin::view`], for a request that needs the permission `operation` on the cluster.
+    ///
+    /// # Errors
+    /// If the caller lacks that permission.
+    pub async fn view_of_cluster(&self, operation: Operation) -> Result<AdminView, Error> {
+        self.session.authorize(operation, Resource::Cluster)?;
         self.view().await
     }
 }
@@ -106,6 +108,21 @@ impl AdminView {
     pub fn configs(&self, topic: Option<&str>) -> Result<Vec<ScopedConfig>, Error> {
         let resource = topic.map_or(Resource::Cluster, Resource::Topic);
         self.session.authorize(Operation::DescribeConfigs, resource)?;
+        self.configs_of(topic)
+    }
+
+    /// Whether the `cleanup.policy` of a topic is only `compact`, for a caller that wants to delete
+    /// its records.
+    ///
+    /// # Errors
+    /// If the caller is not authorized to do that or the topic doesn't exist.
+    pub fn is_only_compacted(&self, topic: &str) -> Result<bool, Error> {
+        self.session.authorize(Operation::Delete, Resource::Topic(topic))?;
+        let configs = self.configs_of(Some(topic))?;
+        Ok(configs.iter().any(|it| it.spec.name() == "cleanup.policy" && it.value() == "compact"))
+    }
+
+    fn configs_of(&self, topic: Option<&str>) -> Result<Vec<ScopedConfig>, Error> {
         let scope = config_scope(&self.machine, topic).map_err(|error| self.unless_stale(error))?;
         Ok(self.machine.scoped_configs(scope).unwrap_or_default())
     }

@@ -82,7 +82,7 @@ impl Call for CommitOffsetsRequest {
 }
 
 impl Call for SeekGroupRequest {
-    const OPERATION: Operation = Operation::Alter;
+    const OPERATION: Operation = Operation::Read;
 
     fn topics(&self) -> impl Iterator<Item = &String> {
         self.targets.iter().map(|it| &it.topic)

@@ -96,7 +96,16 @@ impl Appender {
         acknowledge(self.session.clone(), admitted).map_ok(|ack| ack.appended)
     }
 
-    /// Like [`Appender::append`], but retries until `deadline` while a memory, queue or rate limit
+    /// Waits until the caller is within its quota, which [`Appender::append_when_ready`] only
+    /// charges.
+    ///
+    /// # Errors
+    /// If that would take beyond `deadline`.
+    pub async fn wait_for_quota(&mut self, deadline: Instant) -> Result<(), Error> {
+        self.session.wait_for_quota(QuotaKey::ProduceRate, deadline).await
+    }
+
+    /// Like [`Appender::append`], but retries until `deadline` while a memory or queue limit
     /// rejects the batch. Once the batch is queued or has failed, returns a future for its
     /// acknowledgement.
     pub async fn append_when_ready(
@@ -107,9 +116,6 @@ impl Appender {
     ) -> BoxFuture<'static, Result<Ack, Error>> {
         let mut backoff = limits::Backoff::default();
         loop {
-            if let Err(error) = self.session.wait_for_quota(QuotaKey::ProduceRate, deadline).await {
-                return acknowledge(self.session.clone(), Err(error.into())).boxed();
-            }
             std::future::poll_fn(|cx| self.validations.poll_ready(cx)).await;
             let left = deadline.saturating_duration_since(Instant::now()).min(limits::TIMEOUT_MAX);
             let admitted = self.admit(at, batch.clone(), (left.as_millis() as u32).max(1));

@@ -29,10 +29,6 @@ use crate::limits;
 /// Extra time after a forwarded call's deadline, so that the leader's own timeout error can arrive.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// How long a call waits for its quota. After that, the client must wait instead, so that throttled
-/// calls don't use up the limit of concurrent calls.
-const QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
-
 /// The producer id, epoch and base sequence of an idempotent write.
 type Sequence = (ProducerId, ProducerEpoch, i32);
 
@@ -50,7 +46,7 @@ pub(crate) async fn produce(
     // A call that waits for its quota holds a permit, because its records take memory.
     let _permit = session.admit(Class::Records)?;
     session
-        .wait_for_quota(QuotaKey::ProduceRate, until.min(Instant::now() + QUOTA_WAIT_MAX))
+        .wait_for_quota(QuotaKey::ProduceRate, until.min(Instant::now() + limits::QUOTA_WAIT_MAX))
         .await?;
     session.charge(QuotaKey::ProduceRate, request.records.iter().map(Message::encoded_len).sum());
     let cluster = session.core.cluster()?;

@@ -88,18 +88,26 @@ impl Session {
         command: &Command,
         deadline: Instant,
     ) -> Result<Outcome, Error> {
-        self.wait_for_quota(QuotaKey::CreationRate, deadline).await?;
+        if self.has_quota(QuotaKey::CreationRate) {
+            let until = deadline.min(Instant::now() + limits::QUOTA_WAIT_MAX);
+            self.wait_for_quota(QuotaKey::CreationRate, until).await?;
+            // Charge first: the client could cancel the call after the command was proposed.
+            self.charge(QuotaKey::CreationRate, self.new_partitions(&cluster.machine(), command));
+        }
+        cluster.propose(command, deadline).await
+    }
+
+    /// The number of partitions that `command` would create.
+    fn new_partitions(&self, machine: &Machine, command: &Command) -> usize {
         let (Command::CreateTopic { topic, .. }
         | Command::AddPartitions { topic, .. }
         | Command::CreateAssigned { topic, .. }) = command
         else {
             unreachable!("the command creates partitions");
         };
-        let count = || cluster.machine().topic(*topic).map_or(0, |it| it.partitions.len());
-        let before = count();
-        let outcome = cluster.propose(command, deadline).await;
-        self.charge(QuotaKey::CreationRate, count().saturating_sub(before));
-        outcome
+        let count = |machine: &Machine| machine.topic(*topic).map_or(0, |it| it.partitions.len());
+        let preview = machine.preview(command, self.core.env.node.clock.now());
+        preview.map_or(0, |(_, after)| count(&after).saturating_sub(count(machine)))
     }
 
     /// Applies the command to a copy of the metadata state machine and returns its outcome.

@@ -26,13 +26,20 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a stopping broker waits for its queue to empty.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The most events in one write. With the longest events, that is still below the default limit for
+/// The most events in one write. With the longest events, that is still below the topic's limit for
 /// a batch.
 const EVENTS_PER_WRITE: usize = 100;
 
-/// The configs of the audit topic when it is created. An administrator can change them.
-const TOPIC_CONFIGS: [(&str, &str); 3] =
-    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "7776000000")];
+/// The configs of the audit topic when it is created. They override each cluster-wide default that
+/// could reject or lose events. An administrator can change them.
+const TOPIC_CONFIGS: [(&str, &str); 6] = [
+    ("cleanup.policy", "delete"),
+    ("durability", "fsync"),
+    ("max.message.bytes", "1049600"),
+    ("message.timestamp.type", "LogAppendTime"),
+    ("retention.bytes", "-1"),
+    ("retention.ms", "7776000000"),
+];
 
 /// Runs the audit log for as long as the broker runs.
 pub(crate) async fn write(core: Arc<Core>, cluster: Arc<Cluster>) {

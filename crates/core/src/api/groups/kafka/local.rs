@@ -113,6 +113,8 @@ impl<'a> LocalGroup<'a> {
             if !leads || *stopping.borrow_and_update() {
                 break;
             }
+            // The member's permission may have been revoked during the wait.
+            self.session.authorize(Operation::Read, Resource::Group(self.name.as_str()))?;
             self.record_heartbeat(member);
             changes.borrow_and_update();
             if let Some(answer) = self.read(&poll)? {

@@ -11,9 +11,11 @@ use tracing::info;
 
 use super::local::{LocalGroup, instance_id};
 use super::{MemberRef, Response};
+use crate::api::at_most;
 use crate::api::groups::group_not_found;
 use crate::api::groups::offsets::{all_offsets, classic_subscriptions, is_subscribed};
 use crate::auth::{Operation, Resource};
+use crate::limits::GROUP_OFFSETS_MAX;
 use crate::security::audit::requests::offsets;
 use crate::{Error, Session};
 
@@ -84,6 +86,8 @@ impl Session {
     ) -> Response<'a, Vec<PartitionResult<()>>> {
         Box::pin(async move {
             let local = LocalGroup::open(self, Operation::Delete, group)?;
+            let count = partitions.iter().map(|(_, it)| it.len()).sum();
+            at_most(count, GROUP_OFFSETS_MAX, "partitions")?;
             let change = |topic, number| {
                 offsets("DeleteOffsets", group, topic, format!("partition={number}"))
             };

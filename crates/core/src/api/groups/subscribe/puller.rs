@@ -9,6 +9,7 @@ use prost::Message;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, FetchRecordsRequest, FetchRecordsResponse, OffsetSpec};
 use tidelog_types::ErrorCode;
+use tidelog_types::user::QuotaKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -180,6 +181,8 @@ impl Source {
             }
             // The subscription has no room to buffer these records. Drop them, so that this task
             // holds no memory while it waits for room, and read them again afterwards.
+            let bytes = read.records.iter().map(Message::encoded_len).sum();
+            self.session.refund(QuotaKey::FetchRate, bytes);
             drop(read);
             let mut reservation = self.reserve().await?;
             let read = self.read(next, reservation.memory.bytes(), 0).await?;

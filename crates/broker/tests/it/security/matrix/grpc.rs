@@ -1,0 +1,151 @@
+//! The rows for the gRPC methods.
+
+use futures_util::future::FutureExt;
+use futures_util::stream::{self, Stream, StreamExt};
+use tidelog_proto::v1::admin_service_client::AdminServiceClient as Admin;
+use tidelog_proto::v1::group_service_client::GroupServiceClient as Groups;
+use tidelog_proto::v1::log_service_client::LogServiceClient as Log;
+use tidelog_proto::v1::metadata_service_client::MetadataServiceClient as Metadata;
+use tidelog_proto::v1::security_service_client::SecurityServiceClient as Security;
+use tidelog_proto::v1::topic_admin_service_client::TopicAdminServiceClient as Topics;
+use tidelog_proto::v1::*;
+use tidelog_types::acl::AclOperation::{
+    Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
+};
+use tidelog_types::acl::ResourceType;
+use tonic::{Response, Status, Streaming};
+
+use super::{ABSENT, GROUP, Kind, Row, on_group};
+use crate::kafka::client::TOPIC;
+use crate::security::guarded::{on_cluster, on_topic, one_record};
+use crate::with;
+
+/// A group for the calls that join one, so that `GROUP` stays empty and accepts commits.
+const JOINED: &str = "joined";
+
+macro_rules! rows {
+    ($($name:literal $client:ident.$method:ident($request:expr) $(.$first:ident())?, $rights:expr $(, $kind:expr)?;)*) => {
+        vec![$(Row {
+            name: $name,
+            rights: $rights.into(),
+            kind: [$($kind,)? Kind::Guarded][0],
+            call: Box::new(|cluster, id, token| async move {
+                let result = $client::new(cluster.connect(id, token).await).$method($request).await;
+                $(let result = $first(result).await;)?
+                format!("{:?}", result.map(Response::into_inner))
+            }.boxed_local()),
+        }),*]
+    };
+}
+
+async fn first<T>(call: Result<Response<Streaming<T>>, Status>) -> Result<Response<T>, Status> {
+    Ok(Response::new(call?.into_inner().message().await?.unwrap()))
+}
+
+pub(super) fn commit() -> CommitOffsetsRequest {
+    with!(CommitOffsetsRequest { group_id: GROUP, offsets: [with!(OffsetCommit { topic: TOPIC })] })
+}
+
+fn partition() -> TopicPartition {
+    with!(TopicPartition { topic: TOPIC })
+}
+
+fn subscription() -> Subscription {
+    with!(Subscription { topics: [TOPIC.into()] })
+}
+
+fn earliest() -> OffsetSpec {
+    OffsetBound::Earliest.into()
+}
+
+fn fetch() -> impl Stream<Item = FetchRequest> {
+    let open = fetch_request::Request::Open(with!(FetchOpen { topic: TOPIC, start: earliest() }));
+    stream::iter([with!(FetchRequest { request: open })]).chain(stream::pending())
+}
+
+fn subscribe() -> impl Stream<Item = SubscribeRequest> {
+    let open =
+        with!(SubscribeOpen { group_id: JOINED, subscription: subscription(), start: earliest() });
+    stream::iter([with!(SubscribeRequest { request: subscribe_request::Request::Open(open) })])
+        .chain(stream::pending())
+}
+
+pub(super) fn rows() -> Vec<Row> {
+    use Kind::{Filtered, Forwarded};
+    let absent_topic = |operation| [(operation, ResourceType::Topic, ABSENT)];
+    let consume = |group| [(Read, ResourceType::Group, group), on_topic(Read)];
+    let (describe, alter) = ([on_cluster(Describe)], [on_cluster(Alter)]);
+    rows! {
+        "DescribeCluster" Metadata.describe_cluster(DescribeClusterRequest {}), [];
+        "DescribeTopics" Metadata.describe_topics(with!(DescribeTopicsRequest { topics: [TOPIC.into()] })), [on_topic(Describe)];
+        "ListTopics" Metadata.list_topics(ListTopicsRequest::default()), [on_topic(Describe)], Filtered(TOPIC);
+
+        "Produce" Log.produce(stream::iter([with!(ProduceRequest { topic: TOPIC })])).first(), [on_topic(Write)];
+        "Fetch" Log.fetch(fetch()).first(), [on_topic(Read)];
+        "ProduceRecords" Log.produce_records(one_record(TOPIC)), [on_topic(Write)], Forwarded("Offset(");
+        "FetchRecords" Log.fetch_records(with!(FetchRecordsRequest { topic: TOPIC, start: earliest() })),
+            [on_topic(Read)], Forwarded("FetchedRecord");
+        "InitProducer" Log.init_producer(InitProducerRequest::default()), [on_topic(Write)], Forwarded("producer_id");
+        "ListOffsets" Log.list_offsets(with!(ListOffsetsRequest { items: [with!(ListOffsetsItem { topic: TOPIC })] })),
+            [on_topic(Describe)];
+
+        "ListGroups" Groups.list_groups(ListGroupsRequest {}), [on_group(Describe)], Filtered(GROUP);
+        "Heartbeat" Groups.heartbeat(with!(HeartbeatRequest { group_id: JOINED, member_id: "m", subscription: subscription() })),
+            consume(JOINED), Forwarded("revision");
+        "Subscribe" Groups.subscribe(subscribe()).first(), consume(JOINED), Forwarded("Opened");
+        "LeaveGroup" Groups.leave_group(with!(LeaveGroupRequest { group_id: GROUP, member_id: "m" })), [on_group(Read)];
+        "CommitOffsets" Groups.commit_offsets(commit()), consume(GROUP), Forwarded("Committed(");
+        "SeekGroup" Groups.seek_group(with!(SeekGroupRequest { group_id: GROUP, targets: [with!(SeekTarget { topic: TOPIC })] })),
+            consume(GROUP);
+        "FetchOffsets" Groups.fetch_offsets(with!(FetchOffsetsRequest { group_id: GROUP, partitions: [partition()] })),
+            [on_group(Describe), on_topic(Describe)], Forwarded("CommittedOffset");
+        "DeleteOffsets" Groups.delete_offsets(with!(DeleteOffsetsRequest { group_id: ABSENT, partitions: [partition()] })),
+            [(Delete, ResourceType::Group, ABSENT), on_topic(Read)];
+        "DescribeGroup" Groups.describe_group(with!(DescribeGroupRequest { group_id: GROUP })),
+            [on_group(Describe)], Forwarded("coordinator");
+        "DeleteGroup" Groups.delete_group(with!(DeleteGroupRequest { group_id: ABSENT })), [(Delete, ResourceType::Group, ABSENT)];
+
+        "CreateTopics" Admin.create_topics(with!(CreateTopicsRequest { topics: [with!(NewTopic { name: TOPIC })] })), [on_topic(Create)];
+        "CreatePartitions" Admin.create_partitions(with!(CreatePartitionsRequest { topics: [with!(NewPartitions { topic: TOPIC })] })),
+            [on_topic(Alter)];
+        "DeleteTopics" Admin.delete_topics(with!(DeleteTopicsRequest { topics: [ABSENT.into()] })), absent_topic(Delete);
+        "AlterConfigs" Admin.alter_configs(with!(AlterConfigsRequest { topics: [with!(TopicConfigs { topic: TOPIC })] })),
+            [on_topic(AlterConfigs)];
+        "TrimPartitions" Admin.trim_partitions(with!(TrimPartitionsRequest { items: [with!(TrimPartitionsItem { topic: ABSENT })] })),
+            absent_topic(Delete);
+        "DescribePartitionRaft" Admin.describe_partition_raft(with!(DescribePartitionRaftRequest { partitions: [partition()] })),
+            [on_topic(Describe)];
+        "TransferLeader" Admin.transfer_leader(with!(TransferLeaderRequest { items: [with!(TransferLeaderItem { topic: ABSENT })] })), alter;
+        "MovePartitions" Admin.move_partitions(with!(MovePartitionsRequest { validate_only: true })), alter;
+        "ScrubPartition" Admin.scrub_partition(with!(ScrubPartitionRequest { partition: partition() })), alter;
+        "UnsafeRecover" Admin.unsafe_recover(with!(UnsafeRecoverRequest { validate_only: true })), alter;
+        "RebalancePartitions" Admin.rebalance_partitions(with!(RebalancePartitionsRequest { validate_only: true })), alter;
+        "DrainBroker" Admin.drain_broker(DrainBrokerRequest::default()), alter;
+        "RemoveBroker" Admin.remove_broker(RemoveBrokerRequest::default()), alter;
+        "FinalizeUpgrade" Admin.finalize_upgrade(FinalizeUpgradeRequest::default()), alter;
+        "ClusterHealth" Admin.cluster_health(ClusterHealthRequest {}), describe;
+        "DescribeReplicas" Admin.describe_replicas(DescribeReplicasRequest::default()), describe;
+        "CanStop" Admin.can_stop(CanStopRequest::default()), describe;
+        "DescribeConfiguration" Admin.describe_configuration(DescribeConfigurationRequest {}), [on_cluster(DescribeConfigs)];
+        "SetLogLevel" Admin.set_log_level(SetLogLevelRequest::default()), [on_cluster(AlterConfigs)];
+        "SetReplicationFactor" Topics.set_replication_factor(with!(SetReplicationFactorRequest { topic: ABSENT })), alter;
+        "DescribeTopicDefaults" Topics.describe_topic_defaults(DescribeTopicDefaultsRequest {}), [on_cluster(DescribeConfigs)];
+        "AlterTopicDefaults" Topics.alter_topic_defaults(AlterTopicDefaultsRequest::default()), [on_cluster(AlterConfigs)];
+
+        "WhoAmI" Security.who_am_i(WhoAmIRequest {}), [];
+        "DescribeSecurity" Security.describe_security(DescribeSecurityRequest {}), describe;
+        "CreateUser" Security.create_user(CreateUserRequest::default()), alter;
+        "SetPassword" Security.set_password(SetPasswordRequest::default()), alter;
+        "DeleteUser" Security.delete_user(DeleteUserRequest::default()), alter;
+        "ListUsers" Security.list_users(ListUsersRequest {}), describe;
+        "CreateToken" Security.create_token(CreateTokenRequest::default()), alter;
+        "DeleteToken" Security.delete_token(DeleteTokenRequest::default()), alter;
+        "ListTokens" Security.list_tokens(ListTokensRequest::default()), describe;
+        "CreateAcls" Security.create_acls(CreateAclsRequest::default()), alter;
+        "DeleteAcls" Security.delete_acls(DeleteAclsRequest::default()), alter;
+        "ListAcls" Security.list_acls(ListAclsRequest::default()), describe;
+        "CheckAcl" Security.check_acl(CheckAclRequest::default()), describe;
+        "SetQuotas" Security.set_quotas(SetQuotasRequest::default()), [on_cluster(AlterConfigs)];
+        "ListQuotas" Security.list_quotas(ListQuotasRequest {}), [on_cluster(DescribeConfigs)];
+    }
+}

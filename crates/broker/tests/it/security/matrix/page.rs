@@ -1,0 +1,59 @@
+//! Generates `docs/permissions.md` from the rows of the matrix.
+
+use tidelog_types::acl::ResourceType;
+
+use super::{Kind, Row, grpc, kafka};
+
+const HEAD: &str = "# Permissions
+
+This page lists the [ACLs](access-control.md#acls) that each call needs when `security.authorization` is `enforce`. It is generated from a test that makes every call on every broker.
+
+| Caller | gRPC | Kafka |
+|---|---|---|
+| No credentials, or wrong ones | `UNAUTHENTICATED` | The connection is closed, after `SASL_AUTHENTICATION_FAILED` if the client used SASL |
+| Lacks a permission | `TOPIC_`, `GROUP_` or `CLUSTER_AUTHORIZATION_FAILED` | The same |
+| Has the permissions, or is an administrator | Allowed | Allowed |
+
+- A listing leaves out what the caller may not describe.
+- `Create` on the cluster allows creating any topic, and `IdempotentWrite` on the cluster allows getting a producer id.
+- gRPC's `DescribeTopics` includes the topic's configs, because producers need them.
+- gRPC health checks and reflection, `/healthz` and `/readyz` need no credentials. `/metrics` needs `Describe` on the cluster, unless `security.anonymous_metrics` is set.
+";
+
+fn table(title: &str, mut rows: Vec<Row>) -> String {
+    rows.sort_by_key(|row| row.name);
+    let line = |row: &Row| {
+        let right = |(operation, kind, _): &_| match kind {
+            ResourceType::Topic if row.name.starts_with("InitProducer") => {
+                format!("`{operation}` on any topic")
+            }
+            _ => format!("`{operation}` on the {}", ResourceType::name(*kind).to_lowercase()),
+        };
+        let rights: Vec<_> = row.rights.iter().map(|it: &super::Right| right(it)).collect();
+        let needs = match row.kind {
+            Kind::Open => "No credentials".to_owned(),
+            _ if rights.is_empty() => "Any principal".to_owned(),
+            Kind::Filtered(_) => format!("Any principal; lists what has {}", rights.join(", ")),
+            Kind::Guarded | Kind::Forwarded(_) => rights.join(", "),
+        };
+        format!("| {} | {needs} |\n", row.name)
+    };
+    format!(
+        "\n## {title}\n\n| Call | Needs |\n|---|---|\n{}",
+        rows.iter().map(line).collect::<String>()
+    )
+}
+
+#[test]
+fn the_page_matches_the_rows() {
+    let page =
+        [HEAD.to_owned(), table("gRPC", grpc::rows()), table("Kafka", kafka::rows())].concat();
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/permissions.md");
+    if std::env::var_os("UPDATE").is_some() {
+        std::fs::write(path, &page).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(path).unwrap() == page,
+        "docs/permissions.md is stale: run with UPDATE=1"
+    );
+}
