@@ -1,5 +1,6 @@
 //! The fuzz targets, grouped by crate.
 
+mod auth;
 mod backup;
 mod batch;
 mod broker;
@@ -35,6 +36,7 @@ pub static ALL: &[Target] = &[
     proto::FRAMING,
     proto::STATUS,
     kafka::REQUEST,
+    auth::CREDENTIALS,
     raft::REQUEST,
     raft::MEMBERSHIP,
     raft::RECOVERIES,

@@ -79,6 +79,14 @@ messages! {
     DeadBroker, RebuiltOn, OneWayLink, SetReplicationFactorRequest, SetReplicationFactorResponse,
     DescribeTopicDefaultsRequest, DescribeTopicDefaultsResponse, AlterTopicDefaultsRequest,
     AlterTopicDefaultsResponse, ListenerTls,
+    WhoAmIRequest, WhoAmIResponse, DescribeSecurityRequest, DescribeSecurityResponse, Denial,
+    CreateUserRequest, CreateUserResponse, SetPasswordRequest, SetPasswordResponse,
+    DeleteUserRequest, DeleteUserResponse, ListUsersRequest, ListUsersResponse, User,
+    ScramCredential, CreateTokenRequest, CreateTokenResponse, Token, DeleteTokenRequest,
+    DeleteTokenResponse, ListTokensRequest, ListTokensResponse, Acl, CreateAclsRequest,
+    CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, ListAclsRequest, ListAclsResponse,
+    CheckAclRequest, CheckAclResponse, Quota, SetQuotasRequest, SetQuotasResponse,
+    ListQuotasRequest, ListQuotasResponse, AwaitMetadataRequest, AwaitMetadataResponse,
 }
 
 /// The first input byte selects the message type, and the rest is the message.

@@ -86,6 +86,7 @@ fn encode(Decoded { header, request, .. }: &Decoded) -> Frame {
         CreateAcls DeleteAcls DescribeConfigs AlterConfigs DescribeLogDirs SaslAuthenticate
         CreatePartitions DeleteGroups ElectLeaders IncrementalAlterConfigs
         AlterPartitionReassignments ListPartitionReassignments OffsetDelete DescribeQuorum
-        DescribeCluster ConsumerGroupHeartbeat ConsumerGroupDescribe
+        DescribeCluster ConsumerGroupHeartbeat ConsumerGroupDescribe DescribeClientQuotas
+        AlterClientQuotas DescribeUserScramCredentials AlterUserScramCredentials
     }
 }
