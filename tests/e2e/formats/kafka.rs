@@ -4,6 +4,7 @@
 //! Snapshots and log entries encode this state differently, so each sample holds it twice, under
 //! the names [`IN_SNAPSHOT`] and [`IN_LOG`].
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -43,16 +44,17 @@ const CONFIGS: [(&str, &str); 5] = [
     ("leader.replication.throttled.replicas", "0:1"),
 ];
 
-/// Turns on the Kafka listener of the stage's only broker, which must not be running yet.
-pub(super) fn enable(stage: &mut Stage) -> String {
+/// Turns on the Kafka listener of the stage's only broker, which must not be running yet. `others`
+/// are further variables for the broker.
+pub(super) fn enable(stage: &mut Stage, mut others: BTreeMap<String, String>) -> String {
     let address = format!("127.0.0.1:{}", tidelog::local::free_ports(1).unwrap()[0]);
     let variables = [
         ("TIDELOG_LISTENER_KAFKA_BIND", address.clone()),
         ("TIDELOG_KAFKA_GROUP_INITIAL_REBALANCE_DELAY", "0ms".to_owned()),
         ("TIDELOG_KAFKA_GROUP_SESSION_TIMEOUT", format!("{SESSION_TIMEOUT_MS}ms")),
     ];
-    let variables = variables.map(|(name, value)| (name.to_owned(), value));
-    stage.cluster.broker_mut(1).set_variables(variables.into());
+    others.extend(variables.map(|(name, value)| (name.to_owned(), value)));
+    stage.cluster.broker_mut(1).set_variables(others);
     address
 }
 

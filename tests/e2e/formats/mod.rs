@@ -1,11 +1,13 @@
 //! Checks that data directories in every earlier format stay readable. Each directory next to this
 //! file holds one broker's `data`, the command output at the time (`answers.txt`), and the format
-//! versions (`formats.txt`). From folder 5 on, `kafka.txt` describes what Kafka clients stored.
+//! versions (`formats.txt`). From folder 5 on, `kafka.txt` describes what Kafka clients stored. From
+//! folder 7 on, `security.txt` describes the users, tokens, ACLs and quotas.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
 //! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
 
 mod kafka;
+mod security;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -51,7 +53,9 @@ async fn data_of_every_format_is_read() {
     for folder in folders {
         let mut stage = Stage::with(1, |_| ()).await;
         copy(&folder.join("data"), stage.cluster.broker(1).data_dir());
-        let kafka_address = kafka::enable(&mut stage);
+        let secured = fs::read_to_string(folder.join("security.txt")).ok();
+        let variables = if secured.is_some() { security::variables() } else { BTreeMap::new() };
+        let kafka_address = kafka::enable(&mut stage, variables);
         stage.start_all().await;
         let expected = fs::read_to_string(folder.join("answers.txt")).unwrap();
         let answers = answers(&stage, expected.contains(&OF_VIEWS.join(" ")));
@@ -59,6 +63,10 @@ async fn data_of_every_format_is_read() {
         if let Ok(expected) = fs::read_to_string(folder.join("kafka.txt")) {
             let answers = kafka::answers(&stage, &kafka_address).await;
             assert_eq!(on_disk(&answers), on_disk(&expected), "{}", folder.display());
+        }
+
+        if let Some(expected) = secured {
+            assert_eq!(security::answers(&stage, &folder.join("secrets")), expected);
         }
 
         // The log must also accept writes, starting at the next offset.
@@ -80,10 +88,12 @@ async fn what_is_written_now_is_among_them() {
     let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"4KiB\"\n\
                  [groups]\ncoordinators = 1\n";
     let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
-    let kafka_address = kafka::enable(&mut stage);
+    let kafka_address = kafka::enable(&mut stage, security::variables());
     stage.start_all().await;
     remove_a_broker(&mut stage).await;
-    let answers = write(&stage, &kafka_address).await;
+    let secrets = tempfile::tempdir().unwrap();
+    let answers = write(&stage, &kafka_address, secrets.path()).await;
+    let security_answers = security::answers(&stage, secrets.path());
     let kafka_answers = kafka::answers(&stage, &kafka_address).await;
     stage.cluster.stop_all(WAIT_MAX).await.unwrap();
     let data = stage.cluster.broker(1).data_dir();
@@ -100,12 +110,15 @@ async fn what_is_written_now_is_among_them() {
         "a format has changed: UPDATE=1 adds a folder to {}",
         home().display()
     );
-    let is_log_only = !in_snapshot(data, "", kafka::IN_LOG);
+    let is_log_only =
+        !in_snapshot(data, "", kafka::IN_LOG) && !in_snapshot(data, "", security::IN_LOG);
     assert!(is_log_only, "a snapshot has replaced the last log entries: run the test again");
     let folder = home().join((folders().len() + 1).to_string());
     copy(data, &folder.join("data"));
     fs::write(folder.join("answers.txt"), answers).unwrap();
     fs::write(folder.join("kafka.txt"), kafka_answers).unwrap();
+    fs::write(folder.join("security.txt"), security_answers).unwrap();
+    copy(secrets.path(), &folder.join("secrets"));
     fs::write(folder.join("formats.txt"), formats).unwrap();
 }
 
@@ -126,7 +139,7 @@ async fn remove_a_broker(stage: &mut Stage) {
 }
 
 /// Writes data of every kind to a new cluster and returns the output of the commands.
-async fn write(stage: &Stage, kafka_address: &str) -> String {
+async fn write(stage: &Stage, kafka_address: &str, secrets: &Path) -> String {
     let small = "segment.bytes=4096";
     ask(stage, &["topic", "create", "orders", "-c", small], b"");
     ask(stage, &["topic", "create", "brief", "-c", small, "-c", "retention.bytes=4096"], b"");
@@ -145,9 +158,11 @@ async fn write(stage: &Stage, kafka_address: &str) -> String {
         ask(stage, &["produce", "brief"], line.as_bytes());
     }
     compacted(stage).await;
+    security::write(stage, secrets, security::IN_SNAPSHOT);
     kafka::write(stage, kafka_address, kafka::IN_SNAPSHOT).await;
     snapshots(stage).await;
     kafka::write(stage, kafka_address, kafka::IN_LOG).await;
+    security::write(stage, secrets, security::IN_LOG);
     answers(stage, true)
 }
 
