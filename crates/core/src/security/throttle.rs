@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use std::{io, thread};
 
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
@@ -98,7 +99,7 @@ impl LoginThrottle {
         Arc::clone(sources.entry(source).or_insert_with(|| Arc::new(now.into())))
     }
 
-    /// Runs a password hash off the async workers.
+    /// Runs a password hash off the async workers, at a low priority.
     pub(crate) async fn hash<T: Send + 'static>(
         &self,
         env: &Environment,
@@ -106,8 +107,8 @@ impl LoginThrottle {
     ) -> Result<T, Error> {
         let permit = Arc::clone(&self.hashing).acquire_owned().await;
         // The work continues if the caller is cancelled, so it keeps the permit.
-        let hashed = env.blocking(move || (work(), permit).0).await;
-        hashed.map_err(|err| exhausted(&format!("cannot hash the password: {err}")))
+        let hashed = env.blocking(move || (run_at_low_priority(work), permit).0).await;
+        hashed.flatten().map_err(|err| exhausted(&format!("cannot hash the password: {err}")))
     }
 
     /// Delays the answer to a failed login, so that a misconfigured client doesn't retry in a tight
@@ -117,6 +118,20 @@ impl LoginThrottle {
             sleep(LOGIN_FAILURE_DELAY).await;
         }
     }
+}
+
+/// Runs `work` on a new thread that yields the CPU to the broker's other threads. A pooled thread
+/// would need a privilege to get its priority back.
+fn run_at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
+    thread::scope(|scope| {
+        let hashing = thread::Builder::new().name("password".to_owned()).spawn_scoped(scope, || {
+            // Only Linux has a priority per thread. A failure only leaves the priority unchanged.
+            #[cfg(target_os = "linux")]
+            let _ = rustix::process::setpriority_process(None, 19);
+            work()
+        })?;
+        hashing.join().map_err(|_| io::Error::other("the thread panicked"))
+    })
 }
 
 /// Waits for the head of `queue`, and holds up the next attempt for `delay`. Returns `None` if the
