@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from .workloads import WORKLOADS
 
 MORE_IS_BETTER = ("records/s", "MB/s")
 
@@ -31,6 +32,7 @@ TITLES = {
     "failover": "Pause of a partition whose leader is killed",
     "partitions": "Many partitions of three replicas",
     "disk": "What the disk can do",
+    **{name: workload.title() for name, workload in WORKLOADS.items()},
 }
 
 FIGURES = tuple(TITLES)
@@ -50,9 +52,19 @@ MEASURES = (
     Measure("partitions", "rss_mib", "memory of an idle broker", "MiB", 0),
     Measure("disk", "mb_per_s", "written and synced", "MB/s", 0),
 )
+for _name, _workload in WORKLOADS.items():
+    if _workload.rate:
+        MEASURES += (Measure(_name, "p50_ms", "p50", "ms", 1, True),
+                     Measure(_name, "p99_ms", "p99", "ms", 1, True))
+    MEASURES += (
+        Measure(_name, "records_per_s", "acked records", "records/s"),
+        Measure(_name, "cpu_us", "CPU of all brokers per record", "µs", 1),
+        Measure(_name, "rss_mib", "memory of a broker", "MiB"),
+    )
 
 # Figures that are taken one after the other on the same cluster.
-GROUPS = (("disk",), ("produce", "consume", "latency"), ("failover",), ("partitions",))
+GROUPS = (("disk",), ("produce", "consume", "latency"), ("failover",), ("partitions",),
+          *((name,) for name in WORKLOADS))
 
 
 def measures_of(figure):

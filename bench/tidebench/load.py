@@ -18,7 +18,8 @@ def run_load(command, log, within, on_event=None):
         while (line := process.line(deadline)) is not None:
             said = parse(line)
             if said and "event" in said:
-                on_event(said)
+                if on_event:
+                    on_event(said)
             elif said:
                 result = said
         code = process.child.wait(max(1, deadline - time.monotonic()))

@@ -43,8 +43,8 @@ def preamble(results):
     return (
         f"Measured by `bench/run` at {results['started']}: {machine['cores']} cores "
         f"({machine['cpu']}), {machine['memory_gib']} GiB, one {machine['filesystem']} disk, Linux "
-        f"{machine['kernel']}, three servers *and* the load on it, 2 clients, values of 1,024 "
-        "random bytes, 8 partitions of 3 replicas, "
+        f"{machine['kernel']}, three servers *and* the load on it, 3 replicas and, unless a "
+        "heading says otherwise, 2 clients, values of 1,024 random bytes and 8 partitions, "
         f"{options['seconds']:g} s for each load, in turn, {options['repeat']} times; load average "
         f"before each {min(loads):g} to {max(loads):g}. Median (least–most), and how many times "
         "Tidelog's."

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 
 from . import machine
 from .figures import GROUPS, MEASURES
@@ -13,6 +14,7 @@ from .peers.base import Missing, check_verified
 from .processes import Failed, cpu_seconds
 from .report import write
 from .stats import summarize
+from .workloads import WORKLOADS, Workload
 
 # Who reaches less of the rate that it was sent has latencies that say how far behind it was.
 KEPT_UP = 0.95
@@ -21,7 +23,7 @@ LATE_S = 0.5
 # A longer log says the same again and again.
 LOG_BYTES_MAX = 10 << 20
 # Figures that one stall of the machine would make something else.
-DELICATE = ("latency", "failover", "partitions")
+DELICATE = ("latency", "failover", "partitions", *WORKLOADS)
 FAILURES = (Failed, Missing, OSError, subprocess.SubprocessError, KeyError, ValueError)
 
 
@@ -106,7 +108,7 @@ class Session:
             self.described[contender.name]["settings"] = cluster.settings
             taken = Figures(self.options, cluster)
             for figure in figures:
-                self.note(repetition, contender, figure, getattr(taken, figure))
+                self.note(repetition, contender, figure, taken.method(figure))
         finally:
             cluster.stop()
 
@@ -170,6 +172,25 @@ class Figures:
         self.cluster = cluster
         self.produced = None
 
+    def method(self, figure: str) -> Callable[[], dict]:
+        """The function that measures `figure`."""
+        if figure in WORKLOADS:
+            return lambda: self.workload(WORKLOADS[figure])
+        return getattr(self, figure)
+
+    def workload(self, workload: Workload) -> dict:
+        """Runs a workload, and adds what it cost the brokers after the warm-up."""
+        used = []
+
+        def read_cpu() -> None:
+            used.append(sum(cpu_seconds(pid) for pid in self.cluster.pids()))
+
+        found = warned(self.cluster.run_workload(workload, self.options.seconds, read_cpu))
+        read_cpu()
+        found["cpu_us"] = (used[-1] - used[-2]) * 1e6 / max(1, found["records"])
+        found["rss_mib"] = self.cluster.memory()
+        return self.check_rate(found, workload.rate) if workload.rate else found
+
     def produce(self):
         """Writes as fast as acks come."""
         self.produced = self.cluster.produce("produce", self.options.seconds)
@@ -189,6 +210,10 @@ class Figures:
         """Writes at a fixed rate."""
         rate = self.options.rate
         found = warned(self.cluster.produce("latency", self.options.seconds, rate))
+        return self.check_rate(found, rate)
+
+    def check_rate(self, found: dict, rate: int) -> dict:
+        """Adds a warning if the load did not reach `rate`."""
         if found["seconds"] > self.options.seconds / KEPT_UP + LATE_S:
             found["warning"] = (f"did not keep up: {found['records_per_s']:.0f} of {rate} "
                                 "records/s; its latencies grow with the length of the run")

@@ -46,6 +46,8 @@ public final class Load {
         final double seconds;
         final int rate;
         final int rounds;
+        final String linger;
+        final String batch;
 
         Options(String[] words) {
             Map<String, String> flags = new HashMap<>();
@@ -62,6 +64,8 @@ public final class Load {
             seconds = Double.parseDouble(flags.getOrDefault("--seconds", "15"));
             rate = Integer.parseInt(flags.getOrDefault("--rate", "0"));
             rounds = Integer.parseInt(flags.getOrDefault("--rounds", "5"));
+            linger = flags.get("--linger");
+            batch = flags.get("--batch");
         }
     }
 }

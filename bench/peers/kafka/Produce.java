@@ -43,11 +43,19 @@ final class Produce {
         }
         List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
         for (int number = 0; number < options.clients; number++) {
-            producers.add(new KafkaProducer<>(settings(options.servers, rate)));
+            Properties settings = settings(options.servers, rate);
+            if (options.linger != null) {
+                settings.put("linger.ms", options.linger);
+            }
+            if (options.batch != null) {
+                settings.put("batch.size", options.batch);
+            }
+            producers.add(new KafkaProducer<>(settings));
         }
         // Not every broker knows the topic as soon as the first does; deleted files go meanwhile.
         Thread.sleep(CALM_MS);
         producers.forEach(producer -> producer.partitionsFor(topic));
+        System.out.println("{\"event\": \"start\"}");
         Tally seen = send(options, producers, topic, seconds, rate);
         producers.forEach(KafkaProducer::close);
         return seen;

@@ -37,6 +37,7 @@ func produce(o Options) (any, error) {
 		return nil, err
 	}
 	time.Sleep(created)
+	say(map[string]any{"event": "start"})
 	sent, err := sendAll(o)
 	if err != nil {
 		return nil, err

@@ -1,9 +1,11 @@
 """What every contender can do, and what those have in common whose servers this script starts."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 
 from ..load import run_load
 from ..processes import Failed, resident_mib
+from ..workloads import Workload
 
 BROKERS = 3
 PARTITIONS = 8
@@ -66,6 +68,10 @@ class Cluster(ABC):
         """Writes to a new topic, as fast as acks come or at a rate."""
 
     @abstractmethod
+    def run_workload(self, workload: Workload, seconds: float, on_start: Callable[[], None]) -> dict:
+        """Writes to a new topic. The last call of `on_start` marks the end of the warm-up."""
+
+    @abstractmethod
     def consume(self, topic):
         """Reads a topic from its start."""
 
@@ -111,6 +117,15 @@ class PeerCluster(Cluster):
         if rate:
             flags += ["--rate", rate]
         return self.run_load("produce", topic, seconds * 3, flags)
+
+    def run_workload(self, workload: Workload, seconds: float, on_start: Callable[[], None]) -> dict:
+        flags = ["--seconds", seconds, "--partitions", workload.partitions, *workload.flags(),
+                 *self.produce_flags, *self.workload_flags(workload)]
+        return self.run_load("produce", "load", seconds * 3, flags, lambda _: on_start())
+
+    def workload_flags(self, workload: Workload) -> list[object]:
+        """The client settings that suit a workload."""
+        return []
 
     def consume(self, topic):
         return self.run_load("consume", topic, 0, [])

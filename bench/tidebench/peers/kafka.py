@@ -5,6 +5,7 @@ import os
 from pathlib import Path
 
 from ..processes import Process, free_ports, run_tool
+from ..workloads import LINGER_MS, WORKLOADS, Workload
 from .base import BROKERS, Contender, PeerCluster, started
 
 VERSION = "4.4.0"
@@ -42,6 +43,11 @@ def java_load(cache: Path) -> list[str]:
     return ["java", *LOAD_JVM, "-cp", f"{cache / 'kafka-load'}:{cache}/kafka-{VERSION}/*", "Load"]
 
 
+def java_flags(workload: Workload) -> list[object]:
+    """The settings of the Java producer that suit a workload."""
+    return ["--linger", LINGER_MS, "--batch", workload.java_batch_bytes()]
+
+
 class Kafka(Contender):
     """Kafka in one of its settings."""
 
@@ -58,7 +64,7 @@ class Kafka(Contender):
             self.label = "Kafka, default"
             self.ack = ("On all in-sync replicas, at least two, written to the page cache; the "
                         "kernel writes it to the disk when it likes.")
-            self.figures = ("produce", "consume", "latency", "failover", "partitions")
+            self.figures = ("produce", "consume", "latency", "failover", "partitions", *WORKLOADS)
 
     def client(self):
         return ("kafka-clients: 2 producers, acks=all, linger.ms=5 (0 for latencies), batch.size=1 MiB, "
@@ -116,6 +122,9 @@ class KafkaCluster(PeerCluster):
             self.start_server(name)
         for name, port in self.ports.items():
             self.servers[name].wait_port(port, START_WITHIN_S)
+
+    def workload_flags(self, workload: Workload) -> list[object]:
+        return java_flags(workload)
 
     def start_server(self, name):
         command = ["java", *JVM, "-cp", self.jars, "kafka.Kafka", self.data / f"{name}.properties"]

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from ..processes import Process, free_ports, run_tool
+from ..workloads import WORKLOADS, Workload
 from .base import BROKERS, Contender, PeerCluster, started
 
 SERVER = "github.com/nats-io/nats-server/v2"
@@ -36,7 +37,7 @@ class Nats(Contender):
         if always:
             self.label = "NATS, sync always"
             self.ack = "In the Raft logs of a majority, each of which has fsynced it."
-            self.figures = ("produce", "consume", "latency", "failover")
+            self.figures = ("produce", "consume", "latency", "failover", *WORKLOADS)
         elif batched:
             self.label = "NATS, fast batches"
             self.ack = ("As NATS by default, many records with one ack; the servers limit what a "
@@ -95,6 +96,10 @@ class NatsCluster(PeerCluster):
             self.start_server(name)
         for name, port in self.ports.items():
             self.servers[name].wait_port(port, START_WITHIN_S)
+
+    def workload_flags(self, workload: Workload) -> list[object]:
+        # The same total number of unacknowledged records for any number of producers.
+        return ["--window", 65_536 // workload.producers]
 
     def start_server(self, name):
         command = [self.program, "-c", self.data / f"{name}.conf"]

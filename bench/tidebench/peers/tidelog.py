@@ -3,11 +3,13 @@
 import json
 import re
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from ..processes import POLL_S, Failed, Process, free_ports, run_tool
+from ..workloads import WORKLOADS, Workload
 from .base import BROKERS, PARTITIONS, ROUND_MAX_S, Cluster, Contender, Missing, PeerCluster, started
-from .kafka import Kafka, KafkaCluster, java_load
+from .kafka import Kafka, KafkaCluster, java_flags, java_load
 
 START_WITHIN_S = 60
 STOP_WITHIN_S = 30
@@ -45,7 +47,7 @@ class Tidelog(Contender):
     name = "tidelog"
     label = "Tidelog"
     ack = "In the logs of a majority, each of which has fsynced it."
-    figures = ("produce", "consume", "latency", "failover", "partitions", "disk")
+    figures = ("produce", "consume", "latency", "failover", "partitions", "disk", *WORKLOADS)
     durability = "fsync"
 
     def __init__(self, options):
@@ -118,7 +120,7 @@ class TidelogKafka(Contender):
     name = "tidelog-kafka"
     label = "Tidelog, Kafka clients"
     ack = Tidelog.ack
-    figures = ("produce", "consume", "latency", "failover", "partitions")
+    figures = ("produce", "consume", "latency", "failover", "partitions", *WORKLOADS)
 
     def __init__(self, options):
         self.tidelog = Tidelog(options)
@@ -167,6 +169,9 @@ class TidelogKafkaCluster(PeerCluster):
         bootstrap = ",".join(f"127.0.0.1:{ports['client']}" for ports in self.ports.values())
         run_tool([self.program, "cluster", "health", "--exit-when-healthy", "-b", bootstrap],
                  START_WITHIN_S)
+
+    def workload_flags(self, workload: Workload) -> list[object]:
+        return java_flags(workload)
 
     def start_server(self, name):
         command = [self.program, "server", "-c", self.data / f"{name}.toml"]
@@ -227,6 +232,17 @@ class TidelogCluster(Cluster):
             return self.bench("produce", [*flags, "--rate", rate, "--linger", "0ms"])
         # It fails if it does not read what was acked.
         return {**self.bench("produce", [*flags, "--verify"]), "verified": True}
+
+    def run_workload(self, workload: Workload, seconds: float, on_start: Callable[[], None]) -> dict:
+        self.create("load", workload.partitions)
+        run_tool([self.program, "cluster", "health", "--exit-when-healthy", "-b", self.addresses[0]],
+                 COMMAND_WITHIN_S)
+        flags = ["--topic", "load", *workload.flags(), "--records"]
+        # The first load writes to every partition once, and the second finds the saturated rate.
+        self.bench("produce", [*flags, workload.partitions * workload.producers])
+        warmed = self.bench("produce", [*flags, (workload.rate or WARM_RECORDS) * WARM_S])
+        on_start()
+        return self.bench("produce", [*flags, int((workload.rate or warmed["records_per_s"]) * seconds)])
 
     def consume(self, topic):
         flags = ["--topic", topic, "--records", self.end_of(topic)]
