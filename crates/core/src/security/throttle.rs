@@ -124,12 +124,13 @@ impl LoginThrottle {
 /// would need a privilege to get its priority back.
 fn run_at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
     thread::scope(|scope| {
-        let hashing = thread::Builder::new().name("password".to_owned()).spawn_scoped(scope, || {
-            // Only Linux has a priority per thread. A failure only leaves the priority unchanged.
-            #[cfg(target_os = "linux")]
-            let _ = rustix::process::setpriority_process(None, 19);
-            work()
-        })?;
+        let hashing =
+            thread::Builder::new().name("password".to_owned()).spawn_scoped(scope, || {
+                // Only Linux has a priority per thread. After a failure, the work still runs.
+                #[cfg(target_os = "linux")]
+                let _ = rustix::process::setpriority_process(None, 19);
+                work()
+            })?;
         hashing.join().map_err(|_| io::Error::other("the thread panicked"))
     })
 }
