@@ -108,7 +108,9 @@ impl LoginThrottle {
         let permit = Arc::clone(&self.hashing).acquire_owned().await;
         // The work continues if the caller is cancelled, so it keeps the permit.
         let hashed = env.blocking(move || (run_at_low_priority(work), permit).0).await;
-        hashed.flatten().map_err(|err| exhausted(&format!("cannot hash the password: {err}")))
+        hashed
+            .and_then(|result| result)
+            .map_err(|err| exhausted(&format!("cannot hash the password: {err}")))
     }
 
     /// Delays the answer to a failed login, so that a misconfigured client doesn't retry in a tight
