@@ -105,6 +105,8 @@ async fn rotating_a_token_file_under_load_loses_and_repeats_nothing() {
     let mut deliveries = Vec::new();
     for _ in 0..3 {
         let new = secure.security.create_token(USER, None, "").await.unwrap();
+        // This call reads the current token, which the next call falls back on.
+        client.security().who_am_i().await.unwrap();
         fs::write(&file, "").unwrap();
         client.security().who_am_i().await.unwrap();
         fs::write(&file, format!("{}\n", new.secret())).unwrap();
