@@ -46,6 +46,11 @@ def invalid(request):
     return Case(request, Code.INVALID_ARGUMENT, "INVALID_REQUEST")
 
 
+def disabled(request):
+    """A change to the security tables, which a broker without authorization refuses."""
+    return Case(request, Code.FAILED_PRECONDITION, "SECURITY_DISABLED")
+
+
 def unknown_topic(request, status=Code.NOT_FOUND):
     return Case(request, status, UNKNOWN_TOPIC)
 
@@ -99,6 +104,21 @@ CASES = {
     "MetadataService.DescribeCluster": EMPTY_REQUEST,
     "MetadataService.DescribeTopics": unknown_topic({"topics": ["missing"]}, Code.OK),
     "MetadataService.ListTopics": invalid({"max_topics": 2**31}),
+    "SecurityService.CheckAcl": invalid({"principal": "User:alice"}),
+    "SecurityService.CreateAcls": disabled({"acls": [{"principal": "User:alice"}]}),
+    "SecurityService.CreateToken": disabled({"user": "missing"}),
+    "SecurityService.CreateUser": disabled({"name": ""}),
+    "SecurityService.DeleteAcls": disabled({"filters": [{"operation": 99}]}),
+    "SecurityService.DeleteToken": disabled({"id": "0123456789abcdef"}),
+    "SecurityService.DeleteUser": disabled({"name": "missing"}),
+    "SecurityService.DescribeSecurity": EMPTY_REQUEST,
+    "SecurityService.ListAcls": invalid({"filter": {"operation": 99}}),
+    "SecurityService.ListQuotas": EMPTY_REQUEST,
+    "SecurityService.ListTokens": Case({"user": "missing"}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND"),
+    "SecurityService.ListUsers": EMPTY_REQUEST,
+    "SecurityService.SetPassword": disabled({"name": "missing", "password": "a long password"}),
+    "SecurityService.SetQuotas": disabled({"quotas": [{"key": "nonsense", "value": 1}]}),
+    "SecurityService.WhoAmI": EMPTY_REQUEST,
     "TopicAdminService.AlterTopicDefaults": Case(
         {"configs": [{"name": "nonsense", "value": "1"}]}, Code.INVALID_ARGUMENT, "INVALID_CONFIG"
     ),
