@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tidelog_types::{LogIndex, Offset, Timestamp};
+use tidelog_types::{Offset, Timestamp};
 
 use super::Log;
 use super::state::State;
@@ -36,32 +36,36 @@ impl Log {
     }
 
     /// Checks without I/O whether the active segment might be older than `age`. If it returns
-    /// `false`, there is no need to call [`Log::roll_after`]. The check uses the time in the
-    /// segment's header, which can overstate the segment's age but never understates it.
+    /// `false`, there is no need to call [`Log::roll_after`]. Until that has read the first record,
+    /// the check uses the time in the segment's header, which can overstate the segment's age but
+    /// never understates it.
     #[must_use]
     pub fn may_roll_after(&self, age: Duration, now: Timestamp) -> bool {
         let state = self.state();
-        let before = state.last().head.log_tail.append_time;
-        state.may_roll() && before <= oldest(age, now)
+        let head = state.last().head.log_tail;
+        let known = state.first_record.filter(|(offset, _)| *offset == head.next_offset);
+        let since = known.map_or(head.append_time, |(_, time)| time);
+        let holds_records = head.next_offset < state.written.next_offset;
+        holds_records && state.may_roll() && since <= oldest(age, now)
     }
 
-    /// Requests a roll if the active segment's first entry is older than `age` at `now` (Kafka's
-    /// `segment.ms`). May block.
+    /// Requests a roll if the active segment's first record was appended more than `age` before
+    /// `now` (Kafka's `segment.ms`). No-ops and membership changes don't count, because they have
+    /// no time of their own. May block.
     ///
     /// # Errors
-    /// That entry is corrupt or cannot be read.
+    /// That record's entry is corrupt or cannot be read.
     pub fn roll_after(&self, age: Duration, now: Timestamp) -> Result<(), Error> {
         if !self.may_roll_after(age, now) {
             return Ok(());
         }
-        let first = self.state().last().first_index();
-        if self.append_time_of(first)? > oldest(age, now) {
-            return Ok(());
-        }
+        let first = self.state().last().base_offset();
+        let Some(time) = self.append_time_at(first, Offset(u64::MAX))? else { return Ok(()) };
         let mut state = self.state();
         // If the log was rolled or truncated in the meantime, leave the decision to the next call.
-        if state.last().first_index() == first && state.may_roll() {
-            state.rolls = true;
+        if state.last().base_offset() == first && state.may_roll() {
+            state.first_record = Some((first, time));
+            state.rolls = time <= oldest(age, now);
         }
         Ok(())
     }
@@ -88,17 +92,6 @@ impl Log {
         let mut state = self.state();
         if state.last().base_offset() < to && state.may_roll() {
             state.rolls = true;
-        }
-    }
-
-    fn append_time_of(&self, index: LogIndex) -> Result<Timestamp, Error> {
-        let in_memory = {
-            let state = self.state();
-            state.cached_at_index(index).map(|at| state.cached[at].header.append_time)
-        };
-        match in_memory {
-            Some(time) => Ok(time),
-            None => Ok(self.find(index)?.1.envelope.header.append_time),
         }
     }
 }

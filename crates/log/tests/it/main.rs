@@ -18,6 +18,7 @@ mod read;
 mod recover;
 mod recycle;
 mod repair;
+mod roll;
 mod support;
 mod truncate;
 mod unset_timestamps;
