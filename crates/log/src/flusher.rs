@@ -71,11 +71,21 @@ impl Submitted {
         flusher: &dyn Flusher,
         in_flight: &InFlightFlushes,
     ) {
+        self.submit_to(job, in_flight, |job| flusher.submit(job));
+    }
+
+    /// Passes the job to `queue`, unless it is already queued.
+    pub(crate) fn submit_to<J>(
+        &self,
+        job: &Weak<J>,
+        in_flight: &InFlightFlushes,
+        queue: impl FnOnce(Arc<J>),
+    ) {
         if !self.enter(in_flight) {
             return;
         }
         match job.upgrade() {
-            Some(job) => flusher.submit(job),
+            Some(job) => queue(job),
             // The log is being dropped, so there is nothing to flush. Take the flush off the list
             // of unfinished flushes, or the broker would eventually conclude that the disk is hung.
             None => drop(self.begin(in_flight)),

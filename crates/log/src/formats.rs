@@ -7,7 +7,7 @@
 #[allow(deprecated, reason = "re-exports former names")]
 pub use crate::deprecated::START_POINT;
 use crate::segment::Head;
-use crate::{checkpoint, votes};
+use crate::{checkpoint, journal, votes};
 
 /// The format version of segments (`.log` files).
 pub const SEGMENT: u32 = Head::FORMAT;
@@ -15,3 +15,5 @@ pub const SEGMENT: u32 = Head::FORMAT;
 pub const CHECKPOINT: u32 = checkpoint::FORMAT;
 /// The format version of the votes file (`votes.log`).
 pub const VOTES: u32 = votes::FORMAT;
+/// The format version of the journal (`.journal` files).
+pub const JOURNAL: u32 = journal::FORMAT;

@@ -1,7 +1,7 @@
 //! Storage for Raft: the log of each Raft group, and one file with the votes of all Raft groups on
 //! a broker.
 //!
-//! A partition's Raft log *is* its record log, so records are written once. An entry carries whole
+//! A partition's Raft log *is* its record log, so records are stored once. An entry carries whole
 //! Kafka record batches, which are stored as the producer encoded them, apart from the base offset
 //! and leader epoch. This crate knows nothing about elections or the network. It provides the
 //! persistent state of the Raft paper (figure 2), and reads by index, offset and timestamp.
@@ -13,6 +13,7 @@
 //! - The [`VotesLog`] holds a [`VoteRecord`] for each Raft group: its term and vote, its last known
 //!   commit position, and the *durable mark*, an index below which the log is known to be synced.
 //!   All Raft groups share the file, so one fsync covers many simultaneous elections.
+//! - The [`Journal`] makes small writes to many logs durable with one fsync.
 //! - A [`Flusher`](flusher::Flusher) runs the blocking writes and fsyncs on a thread pool.
 //! - The [`CacheBudget`] limits the memory that all logs use to cache recent entries.
 //! - A [`Disk`](disk::Disk) abstracts the file system. [`sim`] implements one in memory that can
@@ -24,6 +25,7 @@
 //!    flush job. It does no I/O, so the leader can replicate an entry while writing it to its own
 //!    disk (Ongaro's thesis, section 10.2.1).
 //! 2. The flush job writes all pending entries and syncs them with one fdatasync (group commit).
+//!    If many logs have small writes, they share one fdatasync of the [`Journal`] instead.
 //! 3. The job calls the completion callbacks ([`Done`]) in append order, and raises the durable
 //!    mark. Only now may Raft count the entries as stored on this replica.
 //!
@@ -49,6 +51,7 @@
 //!
 //! ```text
 //! <data>/votes.log                 the votes of all Raft groups
+//! <data>/<number>.journal          copies of recent small writes, until their segments are synced
 //! <data>/<Raft group>/
 //!     <first index>.log            a segment: a header, then entries
 //!     <first index>.idx            its sparse index, rebuilt if it is missing or corrupt
@@ -109,6 +112,7 @@ pub mod flusher;
 pub mod formats;
 mod full_disk;
 mod histogram;
+mod journal;
 mod log;
 mod log_tail;
 mod segment;
@@ -128,6 +132,7 @@ pub use envelope::Part;
 pub use error::{Error, ErrorKind, OpenError};
 pub use full_disk::{SpaceWaiters, is_full};
 pub use histogram::{Distribution, Histogram};
+pub use journal::Journal;
 pub use log::{
     CompactLimits, CompactReport, CompactStep, Compacted, Compaction, Config, Damage, DamagedFile,
     Done, Env, Generations, Listener, Log, NewLog, Opened, RECYCLE_ROUNDS, Read, Salvaged, Scrub,

@@ -38,6 +38,9 @@ impl FeatureLevel {
     /// The metadata holds users, API tokens, ACLs and quotas, and brokers write the audit topic.
     pub const SECURITY: Self = Self(9);
 
+    /// Brokers may acknowledge small writes once they are in the journal.
+    pub const JOURNAL: Self = Self(10);
+
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {
@@ -66,7 +69,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 9] = [
+pub const FEATURES: [Feature; 10] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -111,6 +114,11 @@ pub const FEATURES: [Feature; 9] = [
         level: FeatureLevel::SECURITY,
         name: "security",
         allows: "users, API tokens, ACLs, quotas and the audit topic",
+    },
+    Feature {
+        level: FeatureLevel::JOURNAL,
+        name: "journal",
+        allows: "one fsync for the small writes of many partitions",
     },
 ];
 

@@ -22,7 +22,7 @@ impl Log {
         let mut done = Some(done);
         let appended = self.try_append(entries, &mut done);
         match &appended {
-            Ok(_) => self.submit(),
+            Ok(_) => self.submit_entries(),
             Err(err) => {
                 if let Some(done) = done {
                     done(Err(as_io(err)));

@@ -46,6 +46,10 @@ impl DeferredSync {
         Self { wanted: AtomicBool::new(false), recorded: AtomicBool::new(false), job, bytes }
     }
 
+    pub(super) fn is_wanted(&self) -> bool {
+        self.wanted.load(Ordering::Acquire)
+    }
+
     pub(super) fn wrote(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -79,7 +83,7 @@ impl Log {
 
     /// Whether the append of these entries may be acknowledged before they are synced to disk.
     pub(super) fn may_defer_sync(&self, entries: &[CachedEntry]) -> bool {
-        self.deferred_sync.wanted.load(Ordering::Acquire)
+        self.deferred_sync.is_wanted()
             && self.deferred_sync.recorded.load(Ordering::Acquire)
             && entries
                 .iter()
@@ -141,12 +145,10 @@ impl Log {
 
     /// Syncs a segment. Only one sync per log runs at a time.
     pub(super) fn sync_segment(&self, segment: &Segment) -> io::Result<()> {
-        let _one = lock(&self.sync_lock);
         self.check_not_poisoned()?;
         let file = segment.file().map_err(io::Error::other)?;
-        self.env.votes.stats().synced();
         self.deferred_sync.bytes.store(0, Ordering::Relaxed);
-        self.poison_on_failure(file.sync_data())
+        self.poison_on_failure(self.segment_sync.sync(&file, self.env.votes.stats()))
     }
 
     /// Syncs all written entries, if any are unsynced. The caller holds the flush lock.
@@ -171,9 +173,7 @@ impl Log {
         }
     }
 
-    /// Fails the log permanently if `synced`, the result of an fsync, is an error. The caller must
-    /// still hold the sync lock. The kernel reports a write error only once, so an fsync that ran
-    /// before the log was marked as failed would falsely succeed.
+    /// Fails the log permanently if `synced`, the result of an fsync, is an error.
     fn poison_on_failure(&self, synced: io::Result<()>) -> io::Result<()> {
         synced.map_err(|err| {
             let poison = Arc::clone(self.state().poison.get_or_insert_with(|| Arc::new(err)));

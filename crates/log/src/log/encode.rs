@@ -86,16 +86,20 @@ impl Encoded {
         self.bytes += bytes;
     }
 
+    /// The bytes of the entries, without the end marker.
+    pub(super) fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        self.pieces.iter().map(|piece| match piece {
+            Piece::Ours(range) => &self.arena[range.clone()],
+            Piece::Body(bytes) => &bytes[..],
+        })
+    }
+
     pub(super) fn write(&self, file: &dyn crate::disk::File, start: u64) -> io::Result<()> {
         let slices: Vec<IoSlice<'_>> = self
-            .pieces
-            .iter()
-            .map(|piece| match piece {
-                Piece::Ours(range) => IoSlice::new(&self.arena[range.clone()]),
-                Piece::Body(bytes) => IoSlice::new(bytes),
-            })
-            .chain([IoSlice::new(&self.end_mark)])
+            .slices()
+            .chain([&self.end_mark[..]])
             .filter(|slice| !slice.is_empty())
+            .map(IoSlice::new)
             .collect();
         let mut position = start;
         for slices in slices.chunks(SLICES_MAX) {

@@ -68,17 +68,30 @@ impl Log {
                 done.into_iter().for_each(|done| done(Ok(())));
                 Ok(())
             }
-            Err(Failure::Full(err)) => self.put_back(done, syncs, err),
-            Err(Failure::Final(err)) => {
-                let poison = self.poison(err);
-                done.into_iter().for_each(|done| done(Err(Arc::clone(&poison))));
-                self.mark_behind_if_unsynced();
-                return Ok(());
-            }
+            Err(failure @ Failure::Full(_)) => self.fail_flush(failure, done, syncs),
+            Err(failure @ Failure::Final(_)) => return self.fail_flush(failure, done, syncs),
         };
         drop(pending);
         self.flushed(before);
         wrote
+    }
+
+    /// Handles a failed write. `done` holds the callbacks of its entries.
+    pub(super) fn fail_flush(
+        &self,
+        failure: Failure,
+        done: Vec<Done>,
+        syncs: bool,
+    ) -> Result<(), DiskFull> {
+        match failure {
+            Failure::Full(err) => self.put_back(done, syncs, err),
+            Failure::Final(err) => {
+                let poison = self.poison(err);
+                done.into_iter().for_each(|done| done(Err(Arc::clone(&poison))));
+                self.mark_behind_if_unsynced();
+                Ok(())
+            }
+        }
     }
 
     /// Writes the first entry of a log that is still being built. One fsync covers the entry and
@@ -151,7 +164,7 @@ impl Log {
     /// cache evict the written entries. `before` holds the indexes up to which the log was written
     /// and synced before the flush. If neither has advanced, this does nothing. It runs after the
     /// appends' callbacks, so that it does not delay them.
-    fn flushed(&self, before: (LogIndex, LogIndex)) {
+    pub(super) fn flushed(&self, before: (LogIndex, LogIndex)) {
         let (written_end, synced_end, listeners, last) = {
             let state = self.state();
             let last = Arc::clone(state.last());
@@ -163,7 +176,7 @@ impl Log {
         listeners.iter().for_each(|listener| listener());
         if synced_end < written_end {
             self.sync_later();
-        } else {
+        } else if !self.segment_sync.has_journaled() {
             self.uncache(&last, last.end());
         }
         self.env.votes.raise_mark(self.group, synced_end);
@@ -208,7 +221,7 @@ impl Log {
             // Roll if this entry starts a new segment. An earlier flush may have rolled already,
             // and then found the disk full.
             if first.begins && segment.first_index() != first.header.position.index {
-                if segment.release_preallocated()? {
+                if segment.release_preallocated()? || self.segment_sync.has_journaled() {
                     self.sync_segment(&segment)?;
                 }
                 self.sync_written()?;
@@ -248,13 +261,14 @@ impl Log {
         Ok(segment)
     }
 
-    /// Writes consecutive entries to one segment, and syncs them if `syncs` is set.
-    fn write_run(
+    /// Writes consecutive entries to one segment, and syncs them if `syncs` is set. Returns the
+    /// bytes that were written.
+    pub(super) fn write_run(
         &self,
         run: &[CachedEntry],
         segment: &Segment,
         syncs: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<Encoded, Failure> {
         let file = segment.writer()?;
         let (start, synced_end) = (segment.end(), self.state().synced_end);
         let mut encoded = Encoded::of(run, start, segment.head.generation, synced_end);
@@ -294,6 +308,6 @@ impl Log {
             state.synced_end = state.written.next_index();
         }
         state.assert_invariants();
-        Ok(())
+        Ok(encoded)
     }
 }

@@ -1,6 +1,6 @@
 //! The log of one Raft group. Each submodule implements one set of operations on [`Log`].
 //!
-//! Lock order: the maintenance lock, the flush lock, the sync lock, then the state lock.
+//! Lock order: the maintenance lock, the flush lock, [`SegmentSync`], then the state lock.
 
 mod append;
 mod checkpoints;
@@ -12,6 +12,7 @@ mod describe;
 mod encode;
 mod env;
 mod flush;
+mod journaled;
 mod lookup;
 mod page_cache;
 mod read;
@@ -22,6 +23,7 @@ mod rewrite;
 mod roll;
 mod salvage;
 mod scrub;
+mod segment_sync;
 mod state;
 mod torn;
 mod truncate;
@@ -39,15 +41,20 @@ pub use compacted::Compacted;
 pub use create::NewLog;
 use deferred_sync::DeferredSync;
 pub use env::{Config, Done, Env, Generations, Listener, Opened, Read, SegmentInfo};
+pub(crate) use journaled::JournaledFlush;
 pub use recycle::RECYCLE_ROUNDS;
 pub use repair::SegmentRepair;
 pub use salvage::Salvaged;
+pub(crate) use salvage::write_behind_marker;
 pub use scrub::{Damage, DamagedFile, Scrub, Scrubbed};
+pub(crate) use segment_sync::SegmentSync;
 use state::State;
+pub(crate) use torn::write_marker as write_torn_marker;
 
 use crate::error::Error;
 use crate::flusher::Submitted;
 use crate::full_disk::Failure;
+use crate::journal::LastCounted;
 use crate::segment::Segment;
 
 /// The log of one Raft group, stored as `<data>/<group>/<first index>.log | .idx | .start`.
@@ -57,8 +64,8 @@ use crate::segment::Segment;
 ///   appended to.
 /// - The first segment starts at index 0 or has its checkpoint on disk.
 /// - Every entry that has not been written to a file is cached in memory.
-/// - An append that completed successfully is synced. With deferred sync, it is at least in the
-///   page cache.
+/// - An append that completed successfully is synced, in its segment or in the journal. With
+///   deferred sync, it is at least in the page cache.
 pub struct Log {
     me: Weak<Self>,
     group: RaftGroupId,
@@ -76,9 +83,8 @@ pub struct Log {
     /// log, deleting old segments, replacing the log with a snapshot, and syncing entries that were
     /// already acknowledged.
     maintenance_lock: Mutex<()>,
-    /// The sync lock, which allows only one fsync at a time. The kernel reports a writeback error
-    /// only once, so a concurrent second fsync could falsely succeed.
-    sync_lock: Mutex<()>,
+    segment_sync: Arc<SegmentSync>,
+    last_counted: LastCounted,
     deferred_sync: DeferredSync,
     /// Tracks the queued and the running flush job.
     submitted: Submitted,
@@ -105,7 +111,8 @@ impl Log {
             state: Mutex::new(state),
             flush_lock: Mutex::default(),
             maintenance_lock: Mutex::default(),
-            sync_lock: Mutex::default(),
+            segment_sync: Arc::default(),
+            last_counted: LastCounted::default(),
             deferred_sync: DeferredSync::new(Weak::clone(me)),
             submitted: Submitted::default(),
         })
@@ -200,12 +207,12 @@ impl Drop for Log {
 }
 
 /// The directory of a Raft group's log.
-fn directory(data: &Path, group: RaftGroupId) -> PathBuf {
+pub(crate) fn directory(data: &Path, group: RaftGroupId) -> PathBuf {
     data.join(group.to_string())
 }
 
 /// The name of a segment's file.
-fn file_name(first_index: LogIndex, extension: &str) -> String {
+pub(crate) fn file_name(first_index: LogIndex, extension: &str) -> String {
     format!("{:020}.{extension}", first_index.0)
 }
 

@@ -49,6 +49,7 @@ impl Log {
     /// All recovered entries are synced when this returns, even if the previous process was killed
     /// between a write and its fsync.
     pub fn open(env: Env, group: RaftGroupId, config: Config) -> Result<Opened, OpenError> {
+        release_from_journal(&env, group)?;
         let unfinished = directory(&env.data, group).join(UNFINISHED);
         let is_unfinished = env.disk.exists(&unfinished);
         if is_unfinished.map_err(OpenError::io("check for", unfinished))? {
@@ -95,6 +96,13 @@ impl Log {
         env.votes.raise_mark(group, state.synced_end);
         Ok(Opened { log: Self::new(env, group, config, state), torn_bytes, damaged_starts })
     }
+}
+
+/// Syncs any journaled writes that the log made before it was closed in this process. Call this
+/// before looking for marker files, because a failed sync can create one.
+pub(super) fn release_from_journal(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
+    let released = env.votes.journal().release(group);
+    released.map_err(OpenError::io("sync the journaled writes of", directory(&env.data, group)))
 }
 
 /// Why a log is recovered.

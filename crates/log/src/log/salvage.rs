@@ -18,12 +18,12 @@ use tidelog_types::{LogIndex, RaftGroupId};
 
 use super::compacted::Compacted;
 use super::env::{Config, Env};
-use super::recover::Purpose;
+use super::recover::{Purpose, release_from_journal};
 use super::repair::{CORRUPT_COPY, save_copy};
 use super::state::State;
 use super::{Log, directory, file_name, lock};
 use crate::checkpoint::Checkpoint;
-use crate::disk::{self, Open};
+use crate::disk::{self, Disk, Open};
 use crate::error::{Error, OpenError};
 use crate::full_disk::Failure;
 use crate::log_tail::LogTail;
@@ -68,14 +68,8 @@ impl Log {
     /// The marker cannot be written.
     pub fn mark_behind(env: &Env, group: RaftGroupId) -> Result<(), OpenError> {
         let dir = directory(&env.data, group);
-        let path = dir.join(UNFINISHED);
-        let mark = || {
-            // Do nothing if the directory is missing: `Log::open` reports that. Don't overwrite an
-            // existing marker file, which may say that the log is corrupt.
-            let is_there = env.disk.exists(&dir)? && !env.disk.exists(&path)?;
-            if is_there { disk::replace(&*env.disk, &path, BEHIND) } else { Ok(()) }
-        };
-        mark().map_err(OpenError::io("mark the log as possibly incomplete in", dir))
+        let marked = write_behind_marker(&*env.disk, &dir);
+        marked.map_err(OpenError::io("mark the log as possibly incomplete in", dir))
     }
 
     /// Whether [`Log::mark_behind`] has marked the log as possibly lacking its last entries.
@@ -97,6 +91,7 @@ impl Log {
     /// # Errors
     /// The same as for [`Log::open`], except for corruption.
     pub fn salvage(env: &Env, group: RaftGroupId, config: &Config) -> Result<Salvaged, OpenError> {
+        release_from_journal(env, group)?;
         let dir = directory(&env.data, group);
         let mark_damaged = || {
             mark_unfinished(env, &dir).map_err(OpenError::io("mark the log as corrupt in", &dir))
@@ -197,6 +192,15 @@ impl Log {
         };
         finish().map_err(Error::io("finish repairing", &self.dir))
     }
+}
+
+/// Does the work of [`Log::mark_behind`] for the log in `dir`.
+pub(crate) fn write_behind_marker(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    let path = dir.join(UNFINISHED);
+    // Do nothing if the directory is missing: `Log::open` reports that. Don't overwrite an existing
+    // marker file, which may say that the log is corrupt.
+    let is_needed = disk.exists(dir)? && !disk.exists(&path)?;
+    if is_needed { disk::replace(disk, &path, BEHIND) } else { Ok(()) }
 }
 
 fn mark_unfinished(env: &Env, dir: &Path) -> io::Result<()> {

@@ -51,7 +51,7 @@ impl Log {
 
 /// Durably creates the marker file that records a discarded torn tail (an incomplete last write).
 /// Recovery calls this before it truncates the tail.
-pub(super) fn write_marker(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+pub(crate) fn write_marker(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let path = dir.join(TORN);
     if !disk.exists(&path)? {
         match disk.open(&path, Open::Create).map_err(Failure::of_write) {

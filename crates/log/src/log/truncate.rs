@@ -52,6 +52,9 @@ impl Log {
             if end >= self.log_tail().next_index() {
                 return Ok(());
             }
+            // Drain the journal, or a replay would bring the removed entries back.
+            self.env.votes.journal().release(self.group).map_err(|err| self.poisoned_by(err))?;
+            self.alive()?;
             let truncation = self.plan_truncation(end)?;
             let lowered = self.env.votes.try_lower_mark(self.group, truncation.end);
             lowered.map_err(|err| self.failed(err))?;

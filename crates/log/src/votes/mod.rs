@@ -16,7 +16,7 @@ mod unsynced;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tidelog_types::{LogIndex, LogPosition, NodeId, RaftGroupId};
@@ -27,6 +27,7 @@ use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::flusher::{FlushJob, Flusher, InFlightFlushes, Submitted};
 use crate::full_disk::{Failure, SpaceWaiters};
+use crate::journal::Journal;
 use crate::log::Done;
 use crate::stats::Stats;
 use file::VotesFile;
@@ -44,6 +45,7 @@ pub struct VotesLog {
     me: Weak<Self>,
     flusher: Arc<dyn Flusher>,
     stats: Arc<Stats>,
+    journal: Arc<Journal>,
     space_waiters: SpaceWaiters,
     state: Mutex<State>,
     /// The logs that ack before fsync and will be synced at the next [`VotesLog::tick`].
@@ -82,7 +84,8 @@ impl fmt::Debug for VotesLog {
 }
 
 impl VotesLog {
-    /// Opens the votes file at `path`, or creates it if it does not exist. Blocks.
+    /// Opens the votes file at `path`, or creates it if it does not exist. Also replays any
+    /// [`Journal`] files in the same directory. Blocks.
     ///
     /// # Errors
     /// [`OpenError::Corrupt`] if a synced record is corrupt. A vote may then be lost, so the broker
@@ -94,11 +97,19 @@ impl VotesLog {
         flusher: Arc<dyn Flusher>,
         node: NodeId,
     ) -> Result<Arc<Self>, OpenError> {
-        let (file, groups) = VotesFile::open(disk, path, node)?;
+        let data = path.parent().map(Path::to_owned).unwrap_or_default();
+        let (file, groups) = VotesFile::open(Arc::clone(&disk), path, node)?;
+        let partitions =
+            groups.iter().filter(|(id, record)| !id.topic.is_internal() && !record.deleted);
+        let partitions = partitions.map(|(id, _)| *id).collect();
+        let stats = Arc::<Stats>::default();
+        let journal =
+            Journal::open(disk, data, Arc::clone(&flusher), Arc::clone(&stats), &partitions)?;
         Ok(Arc::new_cyclic(|me| Self {
             me: Weak::clone(me),
             flusher,
-            stats: Arc::default(),
+            stats,
+            journal,
             space_waiters: SpaceWaiters::default(),
             state: Mutex::new(State { groups, ..State::default() }),
             unsynced: Arc::default(),
@@ -230,12 +241,14 @@ impl VotesLog {
     ///
     /// - Writes each Raft group's commit position and synced index, if they have changed.
     /// - Starts syncing the logs that acknowledge entries before they sync them.
+    /// - Drains the [`Journal`] if it is old or no longer in use.
     /// - Makes sure that another record follows the newest votes in the file. Without one, recovery
     ///   would mistake a corrupt vote for an interrupted write.
     pub fn tick(&self) {
         self.state().seal = true;
         self.submit();
         self.unsynced.start(&*self.flusher);
+        self.journal.tick();
     }
 
     /// Checks the votes file for corruption, which would make the next startup fail. If the file is
@@ -275,6 +288,12 @@ impl VotesLog {
     #[must_use]
     pub const fn space_waiters(&self) -> &SpaceWaiters {
         &self.space_waiters
+    }
+
+    /// The broker's journal for small writes.
+    #[must_use]
+    pub const fn journal(&self) -> &Arc<Journal> {
+        &self.journal
     }
 
     /// The broker's unfinished flushes.

@@ -12,6 +12,7 @@ mod every_byte;
 mod faults;
 mod full;
 mod golden;
+mod journal;
 mod page_cache;
 mod preallocation;
 mod read;

@@ -28,6 +28,8 @@ pub(super) enum Skipped {
     DataDirectory,
     /// The fdatasync of the votes file.
     Votes,
+    /// The fdatasync of the journal.
+    Journal,
     /// The fsync of a checkpoint before it is renamed into place.
     Checkpoint,
 }
@@ -69,7 +71,8 @@ impl Disk for SkippingDisk {
             file,
             armed: Arc::clone(&self.armed),
             skips_data: is_log && self.skipped == Skipped::Entries
-                || name == "votes.log" && self.skipped == Skipped::Votes,
+                || name == "votes.log" && self.skipped == Skipped::Votes
+                || name.ends_with(".journal") && self.skipped == Skipped::Journal,
             skips_all: AtomicBool::new(new_segment || recycled || start),
             skips_cut: is_log && self.skipped == Skipped::Truncation,
         }))

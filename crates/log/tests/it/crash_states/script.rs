@@ -49,6 +49,11 @@ impl Script {
         self.log.as_ref().expect("the log was created")
     }
 
+    /// Makes all small writes use the journal, or none.
+    fn use_journal(&self, uses: bool) {
+        self.node.env.votes.journal().set_logs_min(uses.then_some(1));
+    }
+
     pub(super) fn create(&mut self) {
         self.log = Some(self.node.create());
         self.event(Event::Created);
@@ -245,6 +250,49 @@ pub(super) fn run_recycling(
     (script.disk.recorded(), events)
 }
 
+/// A script in which the journal takes all writes that don't roll the log.
+pub(super) fn run_journaled(
+    wrap: impl FnOnce(SimDisk, Arc<AtomicBool>) -> Arc<dyn Disk>,
+) -> (Vec<Op>, Vec<Event>) {
+    let mut script = Script::new(wrap);
+    script.create();
+    script.use_journal(true);
+    script.age_recycled(16);
+    script.append(&[0, 300]);
+    script.append(&[4200]); // a frame of two blocks
+    script.tick(); // records entries as synced that only the journal holds
+    script.vote(2);
+    script.append(&[1, 700]);
+    script.append(&[5000]); // rolls
+    script.checkpoints();
+    script.append(&[100]);
+    script.append(&[200]);
+    script.truncate(6); // drains the journal
+    script.use_journal(false);
+    script.append(&[400]); // replaces a journaled entry
+    script.use_journal(true);
+    script.append(&[100]);
+    script.append(&[6000]); // rolls
+    script.checkpoints();
+    script.compact(); // replaces a segment that the journal refers to
+    script.append(&[100]);
+    script.purge(1000);
+    script.append(&[3000]); // rolls into a recycled file
+    script.append(&[100]);
+    script.use_journal(false);
+    script.append(&[100]); // replaces the end marker of a journaled write
+    script.use_journal(true);
+    script.append(&[100]);
+    script.reset(10); // a new segment takes the name of one that the journal refers to
+    script.append(&[0, 500]);
+    script.tick();
+    script.tick(); // drains the unused journal
+    script.append(&[100]);
+
+    let events = script.events.lock().expect("events").clone();
+    (script.disk.recorded(), events)
+}
+
 /// A random script, generated from `seed`.
 pub(super) fn run_random(seed: u64) -> (Vec<Op>, Vec<Event>) {
     let mut rng = Rng(seed);
@@ -254,6 +302,7 @@ pub(super) fn run_random(seed: u64) -> (Vec<Op>, Vec<Event>) {
     script.age_recycled(seed as usize % 3);
     let mut next_term = 2;
     for _ in 0..16 {
+        script.use_journal(seed % 2 == 1 && rng.below(4) > 0);
         let (first, end) = (script.log().first_index().0, script.log().log_tail().next_index().0);
         match rng.below(13) {
             0 => {

@@ -1,0 +1,147 @@
+//! Draining the journal: syncing the segments that depend on its files, and deleting the files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+use tidelog_types::RaftGroupId;
+use tracing::error;
+
+use super::file::{self, Writer};
+use super::{Journal, PAUSE_TICKS, lock, replay};
+use crate::flusher::FlushJob;
+use crate::log::{Log, SegmentSync};
+
+/// A journal file, and the logs that have writes in it.
+#[derive(Clone)]
+pub(super) struct JournalFile {
+    pub(super) path: PathBuf,
+    members: BTreeMap<RaftGroupId, Member>,
+}
+
+/// A log that has writes in the journal. Its segment must be synced even if the log is dropped.
+#[derive(Clone)]
+pub(crate) struct Member {
+    pub(crate) group: RaftGroupId,
+    pub(crate) log: Weak<Log>,
+    pub(crate) sync: Arc<SegmentSync>,
+}
+
+impl JournalFile {
+    pub(super) const fn new(path: PathBuf) -> Self {
+        Self { path, members: BTreeMap::new() }
+    }
+
+    pub(super) fn add(&mut self, member: Member) {
+        self.members.insert(member.group, member);
+    }
+}
+
+struct DrainJob(Arc<Journal>);
+
+impl FlushJob for DrainJob {
+    fn flush(&self) {
+        let drained = self.0.drain();
+        let mut state = self.0.state();
+        state.is_drain_queued = false;
+        if let Err(err) = drained {
+            state.paused_ticks = PAUSE_TICKS;
+            error!(%err, "cannot empty the journal: syncing each partition separately until it is empty");
+        }
+    }
+}
+
+impl Journal {
+    /// Syncs all segments that have entries in the journal, and deletes the journal's files. Writes
+    /// that are journaled in the meantime go to a new file. Blocks.
+    ///
+    /// # Errors
+    /// The disk failed. The files are kept, and the call may be repeated.
+    pub fn drain(&self) -> io::Result<()> {
+        let _one = lock(&self.drain_lock);
+        let files = {
+            let mut writer = lock(&self.writer);
+            *writer = None;
+            let mut state = self.state();
+            state.age_ticks = 0;
+            state.files.clone()
+        };
+        if files.is_empty() {
+            return Ok(());
+        }
+        let members = files.iter().flat_map(|file| file.members.values());
+        let failed: BTreeSet<_> =
+            members.filter(|member| !self.sync(member)).map(|member| member.group).collect();
+        let paths: Vec<_> = files.into_iter().map(|file| file.path).collect();
+        if !failed.is_empty() {
+            self.restore(&paths, &failed)?;
+        }
+        replay::remove(&*self.disk, &self.data, &paths)?;
+        self.state().files.drain(..paths.len());
+        Ok(())
+    }
+
+    /// Drains the journal if it has writes of this Raft group. Call this before changing bytes that
+    /// a log has written, or a replay would bring the old bytes back. Blocks.
+    pub(crate) fn release(&self, group: RaftGroupId) -> io::Result<()> {
+        let is_member = self.state().files.iter().any(|file| file.members.contains_key(&group));
+        if is_member { self.drain() } else { Ok(()) }
+    }
+
+    /// Submits a job that drains the journal, unless one is queued or running.
+    pub(super) fn drain_later(self: &Arc<Self>) {
+        if !std::mem::replace(&mut self.state().is_drain_queued, true) {
+            self.flusher.submit(Arc::new(DrainJob(Arc::clone(self))));
+        }
+    }
+
+    /// Verifies the file that is being written. If it is corrupt, drains the journal, which needs
+    /// only the page cache, and returns a description of the corruption. Blocks.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn scrub(&self) -> io::Result<Option<String>> {
+        let damage = {
+            // Keep the file from being deleted while we read it.
+            let _one = lock(&self.drain_lock);
+            let (path, bytes) = {
+                let writer = lock(&self.writer);
+                let path = self.state().files.last().map(|file| file.path.clone());
+                let Some(found) = path.zip(writer.as_ref().map(Writer::bytes)) else {
+                    return Ok(None);
+                };
+                found
+            };
+            let damage = file::scan(&*self.disk, &path, bytes, |_, _| {});
+            let describe = |position| format!("{} is corrupt at byte {position}", path.display());
+            damage.map_err(io::Error::other)?.map(describe)
+        };
+        if damage.is_some() {
+            self.drain()?;
+        }
+        Ok(damage)
+    }
+
+    /// Syncs a log's journaled writes. On failure, stops the log and returns `false`.
+    fn sync(&self, member: &Member) -> bool {
+        let synced = match member.log.upgrade() {
+            Some(log) => log.sync_journaled(),
+            None => member.sync.sync_journaled(&self.stats),
+        };
+        synced.is_ok()
+    }
+
+    /// Restores the logs whose fsync failed. The kernel may have dropped their unwritten pages, so
+    /// the data must be written again before another fsync means anything.
+    fn restore(&self, paths: &[PathBuf], groups: &BTreeSet<RaftGroupId>) -> io::Result<()> {
+        let mut existing = Vec::new();
+        for path in paths {
+            // A file is missing if its creation failed, or if an earlier attempt deleted it.
+            if self.disk.exists(path)? {
+                existing.push(path.clone());
+            }
+        }
+        replay::replay(&*self.disk, &self.data, &existing, groups).map_err(io::Error::other)
+    }
+}

@@ -1,0 +1,196 @@
+//! The journal, which makes small writes to many logs durable with one fdatasync.
+//!
+//! A log normally syncs its own segment. With many active logs, that is one fdatasync for every few
+//! kilobytes, and the kernel's work for these calls limits the broker. The journal is a physical
+//! redo log that takes their place:
+//!
+//! 1. A [round] writes each waiting log's entries to its segment, without syncing it.
+//! 2. The round appends a copy of all those bytes to the journal file, and syncs that file. The
+//!    entries are now durable, and their callbacks run.
+//! 3. Every 30 seconds or 128 MiB, a [drain] syncs the segments and deletes the file.
+//!
+//! After a crash, a [replay] writes the copies to the segments again before any log is
+//! opened. So readers, recovery and repair see only segments, and never read the journal.
+//!
+//! The journal is an optimization that a log can do without at any time. A log syncs its own
+//! segment if its write is large, if it has other work such as a roll, if few logs are active, or
+//! if the journal has failed.
+//!
+//! # Invariants
+//!
+//! - A journal file is deleted only after the segments of all its writes are synced.
+//! - The journal never holds bytes that differ from those in the segment: a log drains the journal
+//!   before it truncates a segment.
+//! - A frame is synced before the next is written.
+//!
+//! Lock order: a log's flush lock, `drain_lock`, `writer`, `state`. A round holds the flush locks
+//! of many logs, but never waits for one.
+
+mod drain;
+mod file;
+mod frame;
+mod replay;
+mod round;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use tidelog_types::RaftGroupId;
+
+use self::drain::JournalFile;
+pub(crate) use self::drain::Member;
+use self::file::Writer;
+pub(crate) use self::frame::{Destination, FORMAT, Frame};
+use self::round::Rounds;
+use crate::disk::Disk;
+use crate::error::OpenError;
+use crate::flusher::Flusher;
+use crate::stats::Stats;
+
+/// The largest write of one log that is journaled. A larger write is cheaper to sync than to write
+/// twice.
+pub(crate) const WRITE_BYTES_MAX: u64 = 128 * 1024;
+
+/// The size at which a journal file is drained. Each drain costs one fdatasync per active log, and
+/// a larger file takes longer to replay.
+const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
+
+/// The journal is not used while it has more files than this, because drains are not keeping up.
+const FILES_MAX: usize = 2;
+
+/// The age, in ticks, at which a journal file is drained.
+const AGE_TICKS_MAX: u32 = 30;
+
+/// For how many ticks the journal is not used after it has failed.
+const PAUSE_TICKS: u32 = 10;
+
+/// A broker's journal for small writes. It is off until [`Journal::set_logs_min`] is called. Get it
+/// from [`VotesLog::journal`](crate::VotesLog::journal).
+pub struct Journal {
+    disk: Arc<dyn Disk>,
+    data: PathBuf,
+    flusher: Arc<dyn Flusher>,
+    stats: Arc<Stats>,
+    state: Mutex<State>,
+    /// The last of `State::files`, if it takes more frames.
+    writer: Mutex<Option<Writer>>,
+    /// Allows only one drain at a time.
+    drain_lock: Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// How many logs must be active for the journal to be used. `None` if it is off.
+    logs_min: Option<usize>,
+    is_low_on_space: bool,
+    /// The number of ticks so far.
+    ticks: u64,
+    /// How many logs made a small write since the last tick, and between the two ticks before.
+    active_logs: [usize; 2],
+    /// For how many more ticks the journal is not used, because it has failed.
+    paused_ticks: u32,
+    /// The number of ticks since the first write after the last drain.
+    age_ticks: u32,
+    /// The files on disk, oldest first.
+    files: Vec<JournalFile>,
+    next_number: u64,
+    /// The job that runs rounds, if it is queued or running.
+    rounds: Weak<Rounds>,
+    is_drain_queued: bool,
+}
+
+impl State {
+    /// Whether small writes should use the journal now.
+    fn is_active(&self) -> bool {
+        let active_logs = self.active_logs[0].max(self.active_logs[1]);
+        self.logs_min.is_some_and(|min| active_logs >= min)
+            && !self.is_low_on_space
+            && self.paused_ticks == 0
+            && self.files.len() <= FILES_MAX
+    }
+}
+
+/// Remembers when the journal last counted a log as active, so that it counts the log once per
+/// tick.
+#[derive(Debug, Default)]
+pub(crate) struct LastCounted(AtomicU64);
+
+impl fmt::Debug for Journal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Journal").field("files", &self.state().files.len()).finish_non_exhaustive()
+    }
+}
+
+impl Journal {
+    /// Replays and deletes any journal files in `data`, and returns an empty journal. `groups` are
+    /// the Raft groups that may have used those files. Blocks.
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        data: PathBuf,
+        flusher: Arc<dyn Flusher>,
+        stats: Arc<Stats>,
+        groups: &BTreeSet<RaftGroupId>,
+    ) -> Result<Arc<Self>, OpenError> {
+        replay::recover(&*disk, &data, groups)?;
+        let (state, writer, drain_lock) = Default::default();
+        Ok(Arc::new(Self { disk, data, flusher, stats, state, writer, drain_lock }))
+    }
+
+    /// Uses the journal while at least `logs_min` partitions get small writes within one tick, or
+    /// never if it is `None`.
+    ///
+    /// Versions before feature level 10 ignore the journal, and would lose its entries. Turn it on
+    /// only if no such version can open the data directory again.
+    pub fn set_logs_min(&self, logs_min: Option<usize>) {
+        self.state().logs_min = logs_min;
+    }
+
+    /// Sets whether the disk is low on space. If so, the journal is not used, and the next tick
+    /// deletes its files.
+    pub fn set_low_on_space(&self, is_low: bool) {
+        self.state().is_low_on_space = is_low;
+    }
+
+    /// Whether the journal has no files, so that all acknowledged entries are in synced segments.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.state().files.is_empty()
+    }
+
+    /// Counts a log's small write, and returns whether the log should use the journal for it.
+    pub(crate) fn count_write(&self, last: &LastCounted) -> bool {
+        let mut state = self.state();
+        let now = state.ticks + 1;
+        if last.0.swap(now, Ordering::Relaxed) != now {
+            state.active_logs[0] += 1;
+        }
+        state.is_active()
+    }
+
+    /// Does the periodic work: drains the journal if it is old or no longer in use.
+    pub(crate) fn tick(self: &Arc<Self>) {
+        let mut state = self.state();
+        state.ticks += 1;
+        state.active_logs = [0, state.active_logs[0]];
+        state.paused_ticks = state.paused_ticks.saturating_sub(1);
+        if state.files.is_empty() {
+            return;
+        }
+        state.age_ticks += 1;
+        if state.age_ticks >= AGE_TICKS_MAX || state.files.len() > 1 || !state.is_active() {
+            drop(state);
+            self.drain_later();
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("nothing panics under a lock of the journal")
+}

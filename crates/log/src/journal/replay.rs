@@ -1,0 +1,134 @@
+//! Replaying the journal: writing its data to the segments again, and syncing them.
+//!
+//! Replay is idempotent, so a crash may interrupt it. A write is skipped if its segment file has
+//! since been deleted or replaced. A truncation needs no such check, because it drains the journal
+//! first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tidelog_types::{LogIndex, RaftGroupId};
+use tracing::{error, info, warn};
+
+use super::file;
+use super::frame::Destination;
+use crate::disk::{self, Disk, File, Open};
+use crate::error::OpenError;
+use crate::log::{directory, file_name, write_behind_marker, write_torn_marker};
+use crate::segment::Head;
+
+/// Replays and deletes the journal files that the previous process left in `data`. `groups` are
+/// all Raft groups that may have used them. Call this before opening any log.
+pub(super) fn recover(
+    disk: &dyn Disk,
+    data: &Path,
+    groups: &BTreeSet<RaftGroupId>,
+) -> Result<(), OpenError> {
+    let paths = file::list(disk, data).map_err(OpenError::io("list", data))?;
+    if paths.is_empty() {
+        return Ok(());
+    }
+    replay(disk, data, &paths, groups)?;
+    info!(files = paths.len(), "replayed the journal");
+    remove(disk, data, &paths).map_err(OpenError::io("remove the journal from", data))
+}
+
+/// Durably deletes journal files.
+pub(super) fn remove(disk: &dyn Disk, data: &Path, paths: &[PathBuf]) -> io::Result<()> {
+    for path in paths {
+        disk::remove_if_exists(disk, path)?;
+    }
+    disk.sync_dir(data)
+}
+
+/// Replays the writes of `groups` from the journal files at `paths`. After a success, these logs no
+/// longer need the files: each has its entries on disk, or a marker that says that it may not.
+pub(super) fn replay(
+    disk: &dyn Disk,
+    data: &Path,
+    paths: &[PathBuf],
+    groups: &BTreeSet<RaftGroupId>,
+) -> Result<(), OpenError> {
+    let mut segments = Segments { disk, data, files: BTreeMap::new(), failed: BTreeMap::new() };
+    let mut is_damaged = false;
+    for path in paths {
+        let write = |to: Destination, bytes: &[u8]| {
+            if groups.contains(&to.group) {
+                segments.write(to, bytes);
+            }
+        };
+        if let Some(position) = file::scan(disk, path, u64::MAX, write)? {
+            warn!(path = %path.display(), position, "skipped an incomplete or corrupt write in the journal");
+            is_damaged = true;
+        }
+    }
+    for (group, err) in segments.sync() {
+        error!(%group, %err, "cannot restore a log from the journal: the replica must catch up with its leader");
+        let dir = directory(data, group);
+        let marked = write_behind_marker(disk, &dir);
+        marked.map_err(OpenError::io("mark the log as possibly incomplete in", dir))?;
+    }
+    if is_damaged {
+        // An interrupted write looks like an acknowledged one that was corrupted later, and we
+        // cannot tell which logs it belonged to. So every log must be compared with its replicas.
+        for dir in groups.iter().map(|group| directory(data, *group)) {
+            let mark = |exists| if exists { write_torn_marker(disk, &dir) } else { Ok(()) };
+            let marked = disk.exists(&dir).and_then(mark);
+            marked.map_err(OpenError::io("record that a write was discarded in", &dir))?;
+        }
+    }
+    Ok(())
+}
+
+/// The segment files that a replay writes to.
+struct Segments<'a> {
+    disk: &'a dyn Disk,
+    data: &'a Path,
+    /// The files by Raft group, first index and generation. `None` if the file no longer exists.
+    files: BTreeMap<(RaftGroupId, LogIndex, u64), Option<Arc<dyn File>>>,
+    /// The first error of each log that could not be restored.
+    failed: BTreeMap<RaftGroupId, io::Error>,
+}
+
+impl Segments<'_> {
+    fn write(&mut self, to: Destination, bytes: &[u8]) {
+        if let Err(err) = self.try_write(to, bytes) {
+            self.failed.entry(to.group).or_insert(err);
+        }
+    }
+
+    fn try_write(&mut self, to: Destination, bytes: &[u8]) -> io::Result<()> {
+        let key = (to.group, to.first_index, to.generation);
+        if !self.files.contains_key(&key) {
+            self.files.insert(key, self.open(to)?);
+        }
+        let Some(file) = &self.files[&key] else { return Ok(()) };
+        file.write_at(&[IoSlice::new(bytes)], to.position)
+    }
+
+    /// Opens a write's segment, unless it was deleted or replaced. A segment with a corrupt header
+    /// is skipped too, and [`Log::open`](crate::Log::open) reports it.
+    fn open(&self, to: Destination) -> io::Result<Option<Arc<dyn File>>> {
+        let path = directory(self.data, to.group).join(file_name(to.first_index, "log"));
+        let file = match self.disk.open(&path, Open::Write) {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        let mut head = [0; Head::BYTES];
+        let read = disk::read(&*file, &mut head, 0)?;
+        let head = Head::decode(&head[..read]);
+        Ok(head.is_ok_and(|head| head.generation == to.generation).then_some(file))
+    }
+
+    /// Syncs the files, and returns the logs that could not be restored.
+    fn sync(mut self) -> BTreeMap<RaftGroupId, io::Error> {
+        for ((group, ..), file) in &self.files {
+            if let Some(Err(err)) = file.as_ref().map(|file| file.sync_data()) {
+                self.failed.entry(*group).or_insert(err);
+            }
+        }
+        self.failed
+    }
+}
