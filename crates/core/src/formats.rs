@@ -23,6 +23,7 @@ pub fn formats() -> Vec<Format> {
         format("segment", formats::SEGMENT),
         format("start point", formats::CHECKPOINT),
         format("votes", formats::VOTES),
+        format("journal", formats::JOURNAL),
         format("metadata snapshot", metadata::SNAPSHOT_VERSION.into()),
         format("partition snapshot", partition::SNAPSHOT_VERSION.into()),
         format("group snapshot", group::SNAPSHOT_VERSION.into()),

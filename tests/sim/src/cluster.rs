@@ -267,6 +267,8 @@ fn config(id: u32, plan: &Plan) -> Settings {
         listener.advertised = Some(at(&host(id), port));
     }
     let mut settings = Settings::from(config);
+    // Brokers use the journal always, only while several partitions are written, or never.
+    settings.journal.partitions_min = (id + plan.brokers + plan.partitions) % 3;
     if plan.kafka.is_some() {
         settings.kafka.bind = Some(at("0.0.0.0", kafka::PORT));
         settings.security.insecure = true;

@@ -30,7 +30,7 @@ use crate::coordinator;
 use crate::core::{Core, Phase};
 use crate::network::Endpoint;
 use crate::peer::connections::Peers;
-use crate::replicas::{leaders, reassignment, reconcile, repair};
+use crate::replicas::{journal, leaders, reassignment, reconcile, repair};
 use crate::security::{self, audit};
 
 /// The subdirectory of the data directory that holds the read-optimized copy of the metadata (see
@@ -104,6 +104,8 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config().clone())));
     tasks.spawn(never_fails(coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));
+    let journal = core.config.journal.clone();
+    tasks.spawn(never_fails(journal::enable(Arc::clone(&cluster), journal)));
     let (config, env) = (core.config().clone(), core.env.clone());
     tasks.spawn(registry::follow(cluster, config, env, identity, advertised, handshake));
     while let Some(ended) = tasks.join_next().await {

@@ -19,7 +19,7 @@ use crate::network::Endpoint;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {
-    /// All keys other than the Kafka, TLS and security keys.
+    /// All keys other than the Kafka, TLS, security and journal keys.
     pub config: Config,
     /// The keys in `listener.kafka` and `kafka`.
     pub kafka: KafkaConfig,
@@ -27,6 +27,23 @@ pub struct Settings {
     pub tls: TlsConfig,
     /// The keys in `security`.
     pub security: SecurityConfig,
+    /// The keys in `journal`.
+    pub journal: JournalConfig,
+}
+
+/// The journal, which lets the small writes of many partitions share one fsync.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct JournalConfig {
+    /// The journal is used while at least this many partitions get small writes within a second.
+    /// Zero disables it.
+    pub partitions_min: u32,
+}
+
+impl Default for JournalConfig {
+    fn default() -> Self {
+        Self { partitions_min: 10 }
+    }
 }
 
 /// The Kafka listener, and the defaults for its clients.
@@ -90,8 +107,8 @@ impl Settings {
         check::check(self)
     }
 
-    /// Formats the effective configuration as a file that [`Settings::load`] accepts. The Kafka, TLS
-    /// and security sections are left out if none of their keys is set.
+    /// Formats the effective configuration as a file that [`Settings::load`] accepts. The Kafka, TLS,
+    /// security and journal sections are left out if none of their keys is set.
     #[must_use]
     pub fn print(&self) -> String {
         fn section(name: &str, value: &impl Serialize) -> String {
@@ -104,6 +121,9 @@ impl Settings {
             if *tls != ListenerTls::default() {
                 text += &section(&format!("listener.{name}.tls"), tls);
             }
+        }
+        if self.journal != JournalConfig::default() {
+            text += &section("journal", &self.journal);
         }
         if self.kafka != KafkaConfig::default() {
             text += &section("kafka", &self.kafka);

@@ -4,6 +4,7 @@
 //! Requests find a replica in `hosted`.
 
 pub(crate) mod hosted;
+pub(crate) mod journal;
 pub(crate) mod leaders;
 pub(crate) mod reassignment;
 pub(crate) mod reconcile;

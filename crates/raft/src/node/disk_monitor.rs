@@ -94,6 +94,7 @@ pub(super) async fn monitor_disk(shared: Arc<Shared>) {
         if space.send_if_modified(|known| std::mem::replace(known, now) != now) {
             log_change(before, now, free, config.free_min, waiting);
         }
+        votes.journal().set_low_on_space(now != DiskSpace::Enough);
         votes.space_waiters().try_again(&*env.flusher);
         let is_idle = || {
             now == DiskSpace::Enough

@@ -1,9 +1,11 @@
 //! A node's background maintenance: it deletes old log segments and flushes `votes.log`.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::warn;
 
 use super::{Kind, Shared, compaction, recycling};
 
@@ -44,5 +46,19 @@ pub(super) async fn save_votes(shared: Arc<Shared>) {
     loop {
         shared.ticker.tick(VOTES_EVERY).await;
         shared.votes.tick();
+    }
+}
+
+/// Moves the journal's entries to their segments before a shutdown. If that fails or passes the
+/// `deadline`, the next startup replays the journal.
+pub(super) async fn drain_journal(shared: &Shared, deadline: Instant) {
+    let journal = Arc::clone(shared.votes.journal());
+    journal.set_logs_min(None);
+    if journal.is_empty() {
+        return;
+    }
+    let drained = timeout_at(deadline, shared.blocking(move || journal.drain())).await;
+    if let Err(err) = drained.map_err(io::Error::from).and_then(|drained| drained?) {
+        warn!(%err, "cannot empty the journal: the next startup will replay it");
     }
 }

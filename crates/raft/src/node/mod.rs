@@ -37,7 +37,7 @@ use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
 use self::clock_skew::AgreedClock;
@@ -247,6 +247,13 @@ impl Node {
         let _ = self.shared.configs.set(configs);
     }
 
+    /// Lets small writes share one fsync of the journal while at least `partitions_min` partitions
+    /// get them, or never if it is 0, which is the default. Call this only once the cluster has
+    /// reached [`FeatureLevel::JOURNAL`](tidelog_types::FeatureLevel::JOURNAL).
+    pub fn enable_journal(&self, partitions_min: usize) {
+        self.shared.votes.journal().set_logs_min((partitions_min > 0).then_some(partitions_min));
+    }
+
     /// Sets the addresses of the brokers' internal listeners.
     pub fn set_addresses(&self, addresses: BTreeMap<NodeId, String>) {
         self.shared.peers.set_addresses(addresses);
@@ -276,9 +283,11 @@ impl Node {
             join_all(replicas.iter().map(|replica| replica.hand_over(&live))).await;
             join_all(replicas.iter().map(|replica| replica.stop())).await;
         };
-        let is_orderly = timeout(within, orderly).await.is_ok();
+        let deadline = Instant::now() + within;
+        let is_orderly = timeout_at(deadline, orderly).await.is_ok();
         if is_orderly {
             recycling::delete_all(&self.shared).await;
+            maintenance::drain_journal(&self.shared, deadline).await;
         }
         // Write each log's commit index and last synced index, which may be only in memory.
         self.shared.votes.tick();

@@ -4,7 +4,8 @@
 //! after the disk is lost. A copy on a removed broker does not count, because that broker had
 //! already left its Raft groups.
 //!
-//! The check searches the raw file bytes, so it does not depend on the code under test.
+//! The check searches the raw bytes of the segments and the journal, so it does not depend on the
+//! code under test.
 
 use std::path::Path;
 
@@ -48,6 +49,11 @@ pub(crate) fn check(
 fn holds(image: &Image, partition: PartitionId, value: &[u8], segments_max: usize) -> bool {
     let data = Path::new(DATA_DIR);
     let partition = format!("-{partition}");
+    let journals = image.names(data).filter(|file| file.ends_with(".journal"));
+    let mut journals = journals.filter_map(|file| image.bytes(&data.join(file)));
+    if journals.any(|bytes| memmem::find(bytes, value).is_some()) {
+        return true;
+    }
     image.names(data).filter(|dir| dir.ends_with(&partition)).any(|dir| {
         let dir = data.join(dir);
         let logs = image.names(&dir).rev().filter(|file| file.ends_with(".log"));

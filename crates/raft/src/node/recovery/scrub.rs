@@ -194,6 +194,7 @@ async fn run_passes(shared: &Shared, every: Duration, rate_max: u64) {
         let first = (shared.env.entropy)() % due.len() as u64;
         due.rotate_left(first as usize);
         shared.scrub_votes(&mut ScrubReport::default()).await;
+        shared.scrub_journal(&mut ScrubReport::default()).await;
         for group in due {
             read.insert(group, Instant::now());
             if let Some(log) = shared.log_of(group) {
@@ -211,12 +212,13 @@ impl Node {
         self.shared.scrubber.quarantine_queue.locked().take()
     }
 
-    /// Checks `votes.log` and a whole log for corruption now, reading `rate` bytes per second, and
-    /// repairs what it finds. Returns `None` if the replica is not open.
+    /// Checks `votes.log`, the journal and a whole log for corruption now, reading `rate` bytes per
+    /// second, and repairs what it finds. Returns `None` if the replica is not open.
     pub async fn scrub(&self, group: RaftGroupId, rate: u64) -> Option<ScrubReport> {
         let log = self.shared.log_of(group)?;
         let mut report = ScrubReport::default();
         self.shared.scrub_votes(&mut report).await;
+        self.shared.scrub_journal(&mut report).await;
         self.shared.scrub_log(&log, rate, &mut report).await;
         Some(report)
     }
@@ -238,6 +240,27 @@ impl Shared {
             Err(err) => {
                 error!(%err, "cannot verify or rewrite the file of Raft votes");
                 report.left.push(format!("cannot verify or rewrite the file of Raft votes: {err}"));
+            }
+        }
+    }
+
+    /// Verifies the journal, and empties it if it is corrupt.
+    async fn scrub_journal(&self, report: &mut ScrubReport) {
+        let journal = Arc::clone(self.votes.journal());
+        if journal.is_empty() {
+            return;
+        }
+        match self.blocking(move || journal.scrub()).await.and_then(|scrubbed| scrubbed) {
+            Ok(None) => {}
+            Ok(Some(damage)) => {
+                error!(damage, "the journal was corrupt: synced its partitions and deleted it");
+                self.scrubber.counters.found();
+                self.scrubber.counters.repaired();
+                report.mended.push(damage);
+            }
+            Err(err) => {
+                error!(%err, "cannot verify or empty the journal");
+                report.left.push(format!("cannot verify or empty the journal: {err}"));
             }
         }
     }

@@ -1,0 +1,55 @@
+//! A stored data directory as a power loss leaves it: its records are only in the journal.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::{ask, copy, files, home};
+use crate::stage::Stage;
+
+const RECORDS: [&str; 3] = ["first journaled order", "second journaled order", "third one"];
+
+/// With `UPDATE=1`, creates the directory if it is missing.
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_are_only_in_a_stored_journal_are_read() {
+    let stored = home().join(format!("journal-{}", tidelog_log::formats::JOURNAL));
+    if !stored.exists() && std::env::var_os("UPDATE").is_some() {
+        write(&stored).await;
+    }
+    let holders: Vec<_> = files(&stored).into_iter().filter(|it| holds(it, RECORDS[0])).collect();
+    assert!(holders.len() == 1 && is_journal(&holders[0]), "{holders:?}");
+
+    let mut stage = Stage::with(1, |_| ()).await;
+    copy(&stored, stage.cluster.broker(1).data_dir());
+    stage.start_all().await;
+    let read = ask(&stage, &["consume", "orders", "--until", "end", "--json"], b"").stdout;
+    assert_eq!(read.lines().count(), RECORDS.len(), "{read}");
+    assert!(read.lines().zip(RECORDS).all(|(line, record)| line.contains(record)), "{read}");
+}
+
+async fn write(stored: &Path) {
+    let always = "[journal]\npartitions_min = 1\n[groups]\ncoordinators = 1\n";
+    let mut stage = Stage::with(1, |setup| setup.settings = always.parse().unwrap()).await;
+    stage.start_all().await;
+    ask(&stage, &["topic", "create", "orders", "--partitions", "1"], b"");
+    ask(&stage, &["consume", "orders", "--until", "end", "--json"], b"");
+    let data = stage.cluster.broker(1).data_dir().to_owned();
+    let is_segment = |path: &PathBuf| path.ends_with("00000000000000000000.log");
+    let segments = files(&data).into_iter().filter(is_segment);
+    let before: Vec<_> = segments.map(|path| (fs::read(&path).unwrap(), path)).collect();
+    for record in RECORDS {
+        ask(&stage, &["produce", "orders"], format!("{record}\n").as_bytes());
+    }
+    stage.cluster.kill_all().unwrap();
+    for (bytes, path) in before.iter().filter(|(_, path)| holds(path, RECORDS[0])) {
+        fs::write(path, bytes).unwrap();
+    }
+    copy(&data, stored);
+}
+
+fn is_journal(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "journal")
+}
+
+fn holds(path: &Path, text: &str) -> bool {
+    String::from_utf8_lossy(&fs::read(path).unwrap()).contains(text)
+}
