@@ -88,6 +88,7 @@ mod tests {
             *text = Some("t".to_owned());
         }
         oidc.jwks_ca = Some("f".into());
+        config.journal.partitions_min = 1;
         let mut fields = Vec::new();
         flatten("", &config.print().parse().unwrap(), &mut fields);
         fields.sort();

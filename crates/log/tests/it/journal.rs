@@ -81,9 +81,10 @@ fn id(number: u32) -> RaftGroupId {
     RaftGroupId::new(group().topic, PartitionId(number))
 }
 
-/// A part of the path of a log's first segment.
-fn segment_of(number: u32) -> String {
-    format!("{}/00000000000000000000.log", id(number))
+/// A part of the paths of a log's files. It also matches a file that was opened before the log's
+/// directory was renamed into place.
+fn files_of(number: u32) -> String {
+    id(number).to_string()
 }
 
 fn create_logs(node: &Node) -> Vec<Arc<Log>> {
@@ -245,7 +246,7 @@ fn low_disk_space_deletes_the_journal() {
 #[test]
 fn a_failed_write_to_one_segment_fails_only_its_log() {
     let it = Fixture::new();
-    it.fail(Action::Write, &segment_of(2), 1);
+    it.fail(Action::Write, &files_of(2), 1);
     it.round();
     assert_eq!((it.completions.ok(), it.completions.failed()), (LOGS as usize - 1, 1));
     assert!(it.logs[2].poisoned().is_some());
@@ -255,7 +256,7 @@ fn a_failed_write_to_one_segment_fails_only_its_log() {
 fn a_segment_whose_fsync_failed_is_rewritten_from_the_journal() {
     let it = Fixture::new();
     it.round();
-    it.fail(Action::Sync, &segment_of(2), 1);
+    it.fail(Action::Sync, &files_of(2), 1);
     it.node.env.votes.journal().drain().unwrap();
     let stopped: Vec<_> = it.logs.iter().map(|log| log.poisoned().is_some()).collect();
     assert_eq!(stopped, [false, false, true, false, false]);
@@ -268,7 +269,7 @@ fn a_log_that_cannot_be_restored_must_catch_up() {
     let it = Fixture::new();
     it.round();
     it.disk.crash(CrashPlan::LoseAll);
-    it.fail(Action::Sync, &segment_of(2), 1);
+    it.fail(Action::Sync, &files_of(2), 1);
     let node = Node::start(&it.disk);
     assert!(matches!(open(&node, 2), Err(OpenError::Unfinished { .. })));
     assert_eq!(contents(&open(&node, 1).unwrap()).len(), 1);
