@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{Kind, Shared, compaction, recycling};
@@ -49,15 +49,15 @@ pub(super) async fn save_votes(shared: Arc<Shared>) {
     }
 }
 
-/// Moves the journal's entries to their segments before a shutdown. If that fails or passes the
-/// `deadline`, the next startup replays the journal.
-pub(super) async fn drain_journal(shared: &Shared, deadline: Instant) {
+/// Moves the journal's entries to their segments before a shutdown. If that fails or takes longer
+/// than `within`, the next startup replays the journal.
+pub(super) async fn drain_journal(shared: &Shared, within: Duration) {
     let journal = Arc::clone(shared.votes.journal());
     journal.set_logs_min(None);
     if journal.is_empty() {
         return;
     }
-    let drained = timeout_at(deadline, shared.blocking(move || journal.drain())).await;
+    let drained = timeout(within, shared.blocking(move || journal.drain())).await;
     if let Err(err) = drained.map_err(io::Error::from).and_then(|drained| drained?) {
         warn!(%err, "cannot empty the journal: the next startup will replay it");
     }

@@ -37,7 +37,7 @@ use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use self::clock_skew::AgreedClock;
@@ -283,11 +283,11 @@ impl Node {
             join_all(replicas.iter().map(|replica| replica.hand_over(&live))).await;
             join_all(replicas.iter().map(|replica| replica.stop())).await;
         };
-        let deadline = Instant::now() + within;
-        let is_orderly = timeout_at(deadline, orderly).await.is_ok();
+        let begun = Instant::now();
+        let is_orderly = timeout(within, orderly).await.is_ok();
         if is_orderly {
             recycling::delete_all(&self.shared).await;
-            maintenance::drain_journal(&self.shared, deadline).await;
+            maintenance::drain_journal(&self.shared, within.saturating_sub(begun.elapsed())).await;
         }
         // Write each log's commit index and last synced index, which may be only in memory.
         self.shared.votes.tick();
