@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::entry::RaftEntry;
-use openraft::impls::leader_id_std;
-use openraft::{EntryPayload, Membership, SnapshotPolicy};
+use openraft::impls::{self, leader_id_std};
+use openraft::{EntryPayload, Membership, OptionalSend, RaftTypeConfig, SnapshotPolicy};
 use smallvec::SmallVec;
 use tidelog_log as log;
 use tidelog_state::{group, metadata, partition};
@@ -16,29 +16,41 @@ use tidelog_types::batch::Info;
 use tidelog_types::canary;
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term, Timestamp};
 
-openraft::declare_raft_types!(
-    /// The type configuration of all Raft groups, so that openraft is compiled only once. Each kind
-    /// of Raft group uses its own variants of `Proposal` and `Outcome`.
-    pub(crate) TypeConfig:
-        D = Proposal,
-        R = Outcome,
-        NodeId = NodeId,
-        // openraft stores no data about a node, such as its address, in membership entries.
-        // Addresses come from the broker registry instead.
-        Node = (),
-        // Allow one leader per term, as in the Raft paper, so that the term can serve as the leader
-        // epoch. openraft's default allows several.
-        LeaderId = leader_id_std::LeaderId<u64, NodeId>,
-        Entry = Entry,
-        AsyncRuntime = openraft_rt_tokio::TokioRuntime,
-);
+/// The type configuration of all Raft groups, so that openraft is compiled only once. Each kind of
+/// Raft group uses its own variants of `Proposal` and `Outcome`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TypeConfig;
+
+impl RaftTypeConfig for TypeConfig {
+    type D = Proposal;
+    type R = Outcome;
+    type NodeId = NodeId;
+    // openraft stores no data about a node, such as its address, in membership entries. Addresses
+    // come from the broker registry instead.
+    type Node = ();
+    type Term = u64;
+    // Allow one leader per term, as in the Raft paper, so that the term can serve as the leader
+    // epoch. openraft's default allows several.
+    type LeaderId = leader_id_std::LeaderId<u64, NodeId>;
+    type Vote = impls::Vote<Self::LeaderId>;
+    type Payload = Payload;
+    type Entry = Entry;
+    type Responder<T: OptionalSend + 'static> = impls::ProgressResponder<Self, T>;
+    // Every Raft group has a ring buffer of 4,096 commands, each as large as the largest kind.
+    // openraft's default would store a whole entry in each.
+    type Batch<T: OptionalSend + 'static> = Vec<T>;
+    type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
+    type ErrorSource = impls::BoxedErrorSource;
+}
 
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type LeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, log::Checkpoint>;
+/// A snapshot's data. It is boxed to keep openraft's commands small.
+pub(crate) type SnapshotData = Box<log::Checkpoint>;
+pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 pub(crate) type Members = Membership<NodeId, ()>;
 pub(crate) type Payload = EntryPayload<Proposal, NodeId, ()>;
 

@@ -16,7 +16,6 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use tidelog_log::Checkpoint;
 use tidelog_proto::v1;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
@@ -30,7 +29,7 @@ use super::peers::Peers;
 use super::rejections::PreVoteRejections;
 use super::session::Session;
 use super::wire;
-use crate::config::{Snapshot, TypeConfig, Vote};
+use crate::config::{Snapshot, SnapshotData, TypeConfig, Vote};
 
 /// The initial and maximum backoff between attempts to replicate to an unreachable follower.
 /// Attempts must be infrequent, because the leader reads a full message of entries from its log
@@ -230,7 +229,7 @@ impl NetTransferLeader<TypeConfig> for Link {
 }
 
 impl NetSnapshot<TypeConfig> for Link {
-    type SnapshotData = Checkpoint;
+    type SnapshotData = SnapshotData;
 
     async fn full_snapshot(
         &mut self,

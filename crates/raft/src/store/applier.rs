@@ -22,7 +22,8 @@ use tracing::debug;
 use super::log_store::LogStore;
 use super::{completion, disk_space, membership_codec};
 use crate::config::{
-    Entry, LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id, position,
+    Entry, LogId, Outcome, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig,
+    log_id, position,
 };
 
 /// How long to wait, after finding a corrupt checkpoint, for the background repair task to discard
@@ -174,11 +175,11 @@ pub(crate) fn as_snapshot(start: Checkpoint) -> io::Result<Option<Snapshot>> {
     let membership =
         membership_codec::decode_stored(&mut &start.machine[..]).map_err(io::Error::other)?;
     let meta = SnapshotMeta { last_log_id: Some(log_id(last)), last_membership: membership };
-    Ok(Some(Snapshot { meta, snapshot: start }))
+    Ok(Some(Snapshot { meta, snapshot: Box::new(start) }))
 }
 
 impl RaftStateMachine<TypeConfig> for Applier {
-    type SnapshotData = Checkpoint;
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -246,7 +247,12 @@ impl RaftStateMachine<TypeConfig> for Applier {
     /// Installs a checkpoint from the leader. If the local log has the checkpoint's last entry, the
     /// log is kept, because its entries may count towards a quorum. Otherwise the log is replaced
     /// by an empty one that starts at the checkpoint.
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, start: Checkpoint) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        start: SnapshotData,
+    ) -> io::Result<()> {
+        let start = *start;
         let Some(last) = meta.last_log_id.as_ref().map(position) else {
             return Err(io::Error::other("the snapshot does not say which log entries it covers"));
         };
@@ -324,7 +330,7 @@ pub(crate) struct Builder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = Checkpoint;
+    type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         // The checkpoint should never be missing. Log cleaning asks for a snapshot only if a

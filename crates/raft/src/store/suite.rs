@@ -30,7 +30,8 @@ use super::applier::{Applier, as_snapshot};
 use super::log_store::LogStore;
 use super::machines::{MetadataMachine, Progress};
 use crate::config::{
-    Entry, LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id,
+    Entry, LogId, Payload, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig,
+    Vote, log_id,
 };
 use crate::environment::executor::{Executor, ThreadExecutor};
 use crate::throttle::background::{BackgroundLimits, BackgroundThrottle};
@@ -127,7 +128,7 @@ struct PointBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for PointBuilder {
-    type SnapshotData = Checkpoint;
+    type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         *self.built.lock().unwrap() = Some(self.point.clone());
@@ -136,7 +137,7 @@ impl RaftSnapshotBuilder<TypeConfig> for PointBuilder {
 }
 
 impl RaftStateMachine<TypeConfig> for Pointed {
-    type SnapshotData = Checkpoint;
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = PointBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
@@ -158,7 +159,11 @@ impl RaftStateMachine<TypeConfig> for Pointed {
         PointBuilder { point, built: Arc::clone(&self.built) }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, start: Checkpoint) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        start: SnapshotData,
+    ) -> io::Result<()> {
         self.applier.install_snapshot(meta, start).await
     }
 
