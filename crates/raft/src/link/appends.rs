@@ -20,8 +20,9 @@ use crate::config::{Entry, TypeConfig, position};
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// How long the leader delays an append request that only advances the commit index. If new entries
-/// arrive in that time, their request carries the commit index instead.
-const COMMIT_DELAY: Duration = Duration::from_millis(50);
+/// arrive in that time, their request carries the commit index instead. With a shorter
+/// delay, each entry on a broker with many active partitions costs a second request.
+const COMMIT_DELAY: Duration = Duration::from_millis(400);
 
 /// Sends one Raft group's append requests to one follower, up to `STREAM_WINDOW` at a time, and
 /// yields the responses in order.

@@ -10,9 +10,10 @@ use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 use tidelog_log::Log;
 use tidelog_types::{NodeId, RaftGroupId, Term, canary};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info};
 
+use super::heartbeat::HeartbeatTimer;
 use super::metrics::latest;
 use super::quiescence::Quiescence;
 use crate::config::TypeConfig;
@@ -50,18 +51,18 @@ pub struct Leadership {
 
 /// A leader stops serving after its quorum has been silent for this long. openraft's leader never
 /// steps down by itself when it loses its quorum.
-const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
+pub(super) const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// How often a leader checks that a quorum has responded to it recently.
+/// How often a leader that has lost its quorum checks whether the quorum responds again.
 const QUORUM_CHECK: Duration = Duration::from_millis(250);
 
 /// How often a newly elected leader checks whether it can serve clients yet. If it is still not
 /// ready after `QUORUM_SILENCE_MAX`, the interval grows to `QUORUM_CHECK`.
 const READY_CHECK: Duration = Duration::from_millis(10);
 
-/// Publishes leadership changes until openraft stops. If openraft failed while this replica was the
-/// leader, returns the other voters so that one of them can be asked to take over. The most
-/// up-to-date voter comes first.
+/// Publishes leadership changes, and sends heartbeats while this replica leads, until openraft
+/// stops. If openraft failed while this replica was the leader, returns the other voters so that
+/// one of them can be asked to take over. The most up-to-date voter comes first.
 pub(crate) async fn track_leadership(
     log: Weak<Log>,
     group: RaftGroupId,
@@ -72,13 +73,14 @@ pub(crate) async fn track_leadership(
 ) -> Vec<NodeId> {
     let (me, mut server) = (*raft.node_id(), raft.server_metrics());
     let mut quiescence_changes = quiescence.changes();
-    let mut since = Instant::now();
+    let (mut since, mut heartbeats) = (Instant::now(), HeartbeatTimer::new(&raft));
     // A follower pauses its election timer while it hears from its leader. Check twice per election
     // timeout whether the leader has gone silent, so that the timer resumes in time to start an
     // election.
     let check_every = Duration::from_millis(raft.config().election_timeout_min) / 2;
     loop {
-        let now = observe(&raft, &latest(&server, Clone::clone), &progress, &quiescence, me);
+        let silence = quorum_silence(&raft, &quiescence);
+        let now = observe(&latest(&server, Clone::clone), &progress, silence, me);
         let before = *sender.borrow();
         debug_assert!(now.term >= before.term, "the term of {group} moved back");
         if now != before {
@@ -96,15 +98,22 @@ pub(crate) async fn track_leadership(
                 info!(%group, epoch = now.term.0, "lost leadership");
             }
         }
-        if matches!(now.role, Role::Leader | Role::Candidate) {
-            // A follower pauses its timers while it hears from its leader. A leader or candidate
-            // needs them running.
+        let leads = now.role == Role::Leader;
+        quiescence.set_leading(leads);
+        if leads || now.role == Role::Candidate {
+            // Only a follower pauses its timers, while it hears from its leader.
             quiescence.pause_timers(false);
         }
-        let leads = now.role == Role::Leader;
         if let Some(log) = log.upgrade() {
             // Consumers and followers read from the leader, so only its writes are worth caching.
             log.expect_readers(leads);
+        }
+        let is_active_leader = leads && quiescence.is_awake();
+        let mut next_check = Instant::now() + check_delay(now, silence, since.elapsed());
+        if is_active_leader && !quiescence.waits_for_disk() {
+            next_check = next_check.min(heartbeats.tick(&raft).await);
+        } else {
+            heartbeats.stop();
         }
         tokio::select! {
             biased;
@@ -115,8 +124,7 @@ pub(crate) async fn track_leadership(
             // A leader must check periodically that a quorum still responds, because openraft
             // doesn't notify us of acks. An idle (quiesced) leader skips this check: its node wakes
             // it if the followers stop responding to the node's own heartbeats.
-            () = sleep(if now.ready || since.elapsed() > QUORUM_SILENCE_MAX { QUORUM_CHECK } else { READY_CHECK }),
-                if leads && quiescence.is_awake() => {}
+            () = sleep_until(next_check), if is_active_leader => {}
             () = sleep(check_every), if quiescence.timers_paused() => quiescence.check_leader_contact(),
             // This task holds the sender, so the channel never closes.
             _ = quiescence_changes.changed() => {}
@@ -153,11 +161,28 @@ pub(crate) fn successors(metrics: &RaftMetrics<TypeConfig>, me: NodeId) -> Vec<N
     successors
 }
 
+/// How long ago the last request that a quorum has acked was sent.
+fn quorum_silence(raft: &Raft<TypeConfig, Applier>, quiescence: &Quiescence) -> Duration {
+    let acked = latest(&raft.metrics(), |metrics| metrics.last_quorum_acked);
+    let by_heartbeats = quiescence.confirmed().map(|at| at.elapsed());
+    acked.map(|at| at.elapsed()).into_iter().chain(by_heartbeats).min().unwrap_or(Duration::MAX)
+}
+
+/// How soon a leader, which was elected `age` ago, must check again whether it is ready.
+fn check_delay(now: Leadership, silence: Duration, age: Duration) -> Duration {
+    if now.ready {
+        QUORUM_SILENCE_MAX.saturating_sub(silence).max(QUORUM_CHECK)
+    } else if age > QUORUM_SILENCE_MAX {
+        QUORUM_CHECK
+    } else {
+        READY_CHECK
+    }
+}
+
 fn observe(
-    raft: &Raft<TypeConfig, Applier>,
     server: &openraft::metrics::RaftServerMetrics<TypeConfig>,
     progress: &watch::Receiver<Progress>,
-    quiescence: &Quiescence,
+    silence: Duration,
     me: NodeId,
 ) -> Leadership {
     let term = Term(server.vote.leader_id.term);
@@ -167,15 +192,7 @@ fn observe(
         ServerState::Learner => Role::Learner,
         ServerState::Follower | ServerState::Shutdown => Role::Follower,
     };
-    let heard = || {
-        if canary!(DeposedLeaderServes) {
-            return true;
-        }
-        let acked = latest(&raft.metrics(), |metrics| metrics.last_quorum_acked);
-        let by_heartbeats = quiescence.confirmed().map(|at| at.elapsed());
-        let silent = acked.map(|at| at.elapsed()).into_iter().chain(by_heartbeats).min();
-        silent.is_some_and(|silent| silent < QUORUM_SILENCE_MAX)
-    };
+    let heard = || canary!(DeposedLeaderServes) || silence < QUORUM_SILENCE_MAX;
     // A leader that is the only voter never receives an ack, but it forms a quorum by itself.
     let alone = || server.membership_config.voter_ids().eq([me]);
     let ready =

@@ -16,6 +16,7 @@ pub(crate) mod commands;
 mod failover;
 pub(crate) mod handle;
 mod handler;
+mod heartbeat;
 pub(crate) mod leadership;
 mod metrics;
 pub(crate) mod quiescence;

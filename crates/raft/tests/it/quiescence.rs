@@ -50,6 +50,24 @@ async fn an_idle_partition_quiesces_and_accepts_the_next_write_immediately() {
     sleeps(&cluster).await;
 }
 
+/// The leader sends no heartbeats while its followers ack entries, and must resume them in time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_never_quiesces_stays_ready_with_and_without_writes() {
+    let mut cluster = Cluster::reserved(3).await;
+    cluster.sleep_after = Some(Duration::from_secs(3_600));
+    cluster.start_all().await;
+    cluster.produce(0, &["record".to_owned()]).await;
+    let leader = cluster.leader().await;
+    let before = *cluster.partition(leader).leadership().borrow();
+    for sequence in 1..40 {
+        cluster.enqueue(leader, sequence).await.await.unwrap();
+        sleep(LONG / 40).await;
+    }
+    sleep(LONG).await;
+    assert_eq!(*cluster.partition(leader).leadership().borrow(), before);
+    assert_eq!(cluster.running[&leader].node.stats().groups_asleep, 0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn linearizable_reads_work_on_a_quiesced_partition() {
     let cluster = Cluster::quiescing(3).await;

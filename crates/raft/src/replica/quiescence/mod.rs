@@ -75,7 +75,7 @@ pub(crate) enum Phase {
     },
 }
 
-/// A callback that turns openraft's election and heartbeat timers on (`true`) or off.
+/// A callback that turns openraft's timers on (`true`) or off.
 type Ticks = Box<dyn Fn(bool) + Send + Sync>;
 
 /// The quiescence state of one replica.
@@ -86,6 +86,8 @@ pub(crate) struct Quiescence {
     ticks: Ticks,
     /// Whether openraft is blocked on the disk.
     waits: AtomicBool,
+    /// Whether this replica is the leader, which does not use openraft's timers.
+    leads: AtomicBool,
     /// Whether a leader was heard since the last [`Quiescence::check_leader_contact`].
     leader_heard: AtomicBool,
     /// Whether this replica has ever offered to quiesce.
@@ -115,6 +117,7 @@ impl Quiescence {
             heartbeats,
             ticks,
             waits: AtomicBool::new(false),
+            leads: AtomicBool::new(false),
             leader_heard: AtomicBool::new(false),
             offered: AtomicBool::new(false),
             lease_renewal: Mutex::new(()),

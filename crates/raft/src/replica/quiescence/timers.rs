@@ -1,5 +1,5 @@
-//! Pauses an active replica's election and heartbeat timers while it hears from its leader or waits
-//! for the disk.
+//! Pauses an active replica's openraft timers while it hears from its leader, is the leader, or
+//! waits for the disk.
 
 use std::sync::atomic::Ordering;
 
@@ -43,6 +43,23 @@ impl Quiescence {
         self.phase.send_if_modified(|phase| {
             self.waits.store(waits, Ordering::Relaxed);
             self.switch_timers(phase);
+            // When the wait ends, a leader must resume its heartbeats.
+            !waits
+        });
+    }
+
+    /// Whether openraft is blocked on the disk.
+    pub(crate) fn waits_for_disk(&self) -> bool {
+        self.waits.load(Ordering::Relaxed)
+    }
+
+    /// Stops the timers while this replica leads. A leader holds no elections, and has its own
+    /// timer for heartbeats.
+    pub(crate) fn set_leading(&self, leads: bool) {
+        self.phase.send_if_modified(|phase| {
+            if self.leads.swap(leads, Ordering::Relaxed) != leads {
+                self.switch_timers(phase);
+            }
             false
         });
     }
@@ -51,6 +68,6 @@ impl Quiescence {
     /// stay consistent.
     pub(super) fn switch_timers(&self, phase: &Phase) {
         let is_alert = matches!(phase, Phase::Awake { timers_paused: false, .. });
-        (self.ticks)(is_alert && !self.waits.load(Ordering::Relaxed));
+        (self.ticks)(is_alert && !self.waits_for_disk() && !self.leads.load(Ordering::Relaxed));
     }
 }

@@ -1,0 +1,74 @@
+//! Sends an active leader's heartbeats.
+//!
+//! openraft can send them itself, but its timer wakes each Raft group five times per heartbeat, and
+//! it sends them even while entries flow. With many active partitions, that takes more CPU time
+//! than the entries do. An ack of an entry proves all that the response to a heartbeat would. So
+//! the leader sends heartbeats only when a follower has acked nothing for a heartbeat interval.
+//!
+//! After an entry, another is likely to follow, so the leader then waits for up to two intervals.
+
+use std::time::Duration;
+
+use openraft::{Instant as _, Raft};
+use tokio::time::Instant;
+
+use super::leadership::QUORUM_SILENCE_MAX;
+use super::metrics::latest;
+use crate::config::TypeConfig;
+use crate::store::applier::Applier;
+
+/// The longest wait after an entry. It leaves as much time again for the responses, before a leader
+/// without any stops serving clients.
+const AFTER_ENTRY_MAX: Duration = QUORUM_SILENCE_MAX.checked_div(2).unwrap();
+
+/// Decides when one Raft group's next heartbeat is due.
+#[derive(Debug)]
+pub(super) struct HeartbeatTimer {
+    interval: Duration,
+    /// Replaces `interval` if the log has grown since the last heartbeat.
+    after_entry: Duration,
+    /// The last log index when the last heartbeat was sent.
+    last_index: Option<u64>,
+    /// The earliest time for the next heartbeat, or `None` while the timer is stopped.
+    not_before: Option<Instant>,
+}
+
+impl HeartbeatTimer {
+    pub(super) fn new(raft: &Raft<TypeConfig, Applier>) -> Self {
+        let interval = Duration::from_millis(raft.config().heartbeat_interval);
+        let election = Duration::from_millis(raft.config().election_timeout_min);
+        let after_entry = (interval * 2).min(election / 3).min(AFTER_ENTRY_MAX).max(interval);
+        Self { interval, after_entry, last_index: None, not_before: None }
+    }
+
+    /// Stops the timer, because the replica is not an active leader.
+    pub(super) const fn stop(&mut self) {
+        self.not_before = None;
+    }
+
+    /// Sends heartbeats if they are due. Returns when to call this again.
+    pub(super) async fn tick(&mut self, raft: &Raft<TypeConfig, Applier>) -> Instant {
+        let now = Instant::now();
+        // A leader that was just elected or woken is already contacting its followers.
+        let not_before = *self.not_before.get_or_insert(now + self.interval / 5);
+        let last_index = latest(&raft.metrics(), |metrics| metrics.last_log_index);
+        let allowed = if last_index == self.last_index { self.interval } else { self.after_entry };
+        let due = not_before.max(now + allowed.saturating_sub(longest_silence(raft)));
+        if due > now {
+            return due;
+        }
+        // This fails only if openraft has stopped, which the caller notices by itself.
+        let _ = raft.trigger().heartbeat().await;
+        self.last_index = last_index;
+        *self.not_before.insert(now + self.interval)
+    }
+}
+
+/// The age of the last acked request, for the follower or learner whose last one is oldest.
+fn longest_silence(raft: &Raft<TypeConfig, Applier>) -> Duration {
+    latest(&raft.metrics(), |metrics| {
+        let others = metrics.heartbeat.iter().flatten().filter(|(node, _)| **node != metrics.id);
+        let silences = others.map(|(_, sent)| sent.map_or(Duration::MAX, |sent| sent.elapsed()));
+        silences.max().unwrap_or_default()
+    })
+}
