@@ -63,6 +63,7 @@ use crate::store::disk_space::DiskSpace;
 use crate::throttle::Throttle;
 use crate::throttle::background::BackgroundThrottle;
 use crate::throttle::learners::LearnerThrottle;
+use crate::throttle::proposals::ProposalSlots;
 
 /// A handle to a broker's Raft node. Clones refer to the same node.
 #[derive(Clone, Debug)]
@@ -80,6 +81,7 @@ struct Shared {
     cache: Arc<CacheBudget>,
     reads: Option<Arc<Throttle>>,
     background: Arc<BackgroundThrottle>,
+    proposals: Arc<ProposalSlots>,
     peers: Arc<Peers>,
     heartbeats: Arc<HeartbeatTracker>,
     configs: OnceLock<Arc<dyn Configs>>,
@@ -175,6 +177,7 @@ impl Node {
             cache: Arc::new(CacheBudget::new(config.tail_cache_bytes as u64)),
             reads: Throttle::new(config.read_rate_max).map(Arc::new),
             background: BackgroundThrottle::new(config.bulk),
+            proposals: Arc::default(),
             config,
             env,
             votes,

@@ -27,6 +27,7 @@ use crate::link::peers::CAMPAIGN_TIMEOUT;
 use crate::link::rejections::PreVoteRejections;
 use crate::metadata::Metadata;
 use crate::partition::sequencing::SequencerTask;
+use crate::partition::sequencing::queue::AppendQueue;
 use crate::partition::settings::PartitionConfig;
 use crate::partition::watermarks::track_watermarks;
 use crate::partition::{Partition, QUEUE_REQUESTS_MAX};
@@ -93,6 +94,7 @@ impl Node {
         let (controls, sent) = mpsc::channel(QUEUE_REQUESTS_MAX);
         let (clock, background) =
             (Arc::clone(&self.shared.env.clock), Arc::clone(&self.shared.background));
+        let queue = AppendQueue::new(queue, Arc::clone(&self.shared.proposals));
         let sequencing = SequencerTask::new(replica.clone(), clock, background, queue, sent);
         let sequencing = tokio::spawn(sequencing.run());
         let (handle, shared) = (replica.clone(), Arc::clone(&self.shared));

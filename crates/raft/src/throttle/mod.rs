@@ -3,10 +3,12 @@
 //!
 //! [`Throttle`] is the only rate limiter. The submodules decide what is charged to it and who
 //! waits: [`learners`] for replication to new replicas, [`reads`] for consumers that read from
-//! disk, and [`background`] for work that competes with small writes.
+//! disk, and [`background`] for work that competes with small writes. [`proposals`] limits
+//! the small writes themselves when the node is short of CPU time.
 
 pub(crate) mod background;
 pub(crate) mod learners;
+pub(crate) mod proposals;
 pub(crate) mod reads;
 
 use std::num::NonZeroU64;

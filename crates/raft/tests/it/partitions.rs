@@ -154,6 +154,15 @@ async fn an_orderly_shutdown_is_not_a_failure() {
     assert_eq!(partition.raft_status().stopped, None);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shutdown_may_have_no_time_limit() {
+    let cluster = Cluster::start(1, PartitionConfig::default()).await;
+    let leader = cluster.leader().await;
+    let partition = cluster.partition(leader).clone();
+    cluster.running[&leader].node.shutdown(std::time::Duration::MAX).await;
+    until("the engine has ended", || partition.leadership().has_changed().is_err()).await;
+}
+
 /// A producer declares a batch's record count, and only a reader can check it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_whose_record_counts_overflow_an_entry_do_not_stop_the_replica() {

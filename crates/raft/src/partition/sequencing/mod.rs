@@ -4,6 +4,8 @@
 //! (KIP-98). This task does its I/O: it receives requests, proposes entries and returns the
 //! results. On a follower, it rejects every request.
 
+mod openraft_calls;
+pub(crate) mod queue;
 pub(crate) mod requests;
 mod steady_clock;
 
@@ -15,8 +17,6 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use openraft::errors::ClientWriteError;
-use openraft::impls::ProgressResponder;
 use smallvec::SmallVec;
 use tidelog_log as log;
 use tidelog_state::partition::{
@@ -28,13 +28,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use tracing::{debug, error};
 
+use self::openraft_calls::{machine, propose};
+use self::queue::AppendQueue;
 use self::requests::{Append, Appended, ControlRequest, ProposeError, Reply};
 use self::steady_clock::SteadyClock;
-use crate::config::{LeaderId, Outcome, Proposal, Records};
+use crate::config::{Proposal, Records};
 use crate::environment::clock::Clock;
 use crate::replica::Replica;
 use crate::replica::leadership::{Leadership, Role};
 use crate::throttle::background::BackgroundThrottle;
+use crate::throttle::proposals::Slot;
 
 /// The maximum number of entries in flight per partition. With fewer, a slow disk is underused.
 /// With more, small batches get an entry each instead of sharing one.
@@ -64,7 +67,7 @@ pub(crate) struct SequencerTask {
     replica: Replica,
     clock: Arc<dyn Clock>,
     background: Arc<BackgroundThrottle>,
-    appends: mpsc::Receiver<Append>,
+    appends: AppendQueue,
     controls: mpsc::Receiver<ControlRequest>,
     leadership: watch::Receiver<Leadership>,
     sequencer: Option<Sequencer>,
@@ -100,7 +103,7 @@ impl SequencerTask {
         replica: Replica,
         clock: Arc<dyn Clock>,
         background: Arc<BackgroundThrottle>,
-        appends: mpsc::Receiver<Append>,
+        appends: AppendQueue,
         controls: mpsc::Receiver<ControlRequest>,
     ) -> Self {
         let leadership = replica.leadership.clone();
@@ -134,6 +137,7 @@ impl SequencerTask {
             let takes_batches =
                 takes && !self.background.must_wait(self.replica.group, self.bytes_in_flight);
             let stalled = state.is_some() && !takes_batches && !self.leadership.borrow().ready;
+            let proposes = !stalled && self.has_sequencer();
             tokio::select! {
                 biased;
                 changed = self.leadership.changed() => {
@@ -154,12 +158,12 @@ impl SequencerTask {
                 Some(control) = self.controls.recv(), if takes || stalled => {
                     if stalled { control.reject(self.rejection()) } else { self.handle_control(control).await }
                 }
-                append = self.appends.recv(), if takes_batches || stalled => {
-                    let Some(append) = append else { return };
+                next = self.appends.next_entry(proposes), if takes_batches || stalled => {
+                    let Some((append, slot)) = next else { return };
                     // If this leader has lost its quorum, reject the batch now, so that the
                     // producer looks for a new leader. Left in the queue, the batch would occupy
                     // memory until its deadline.
-                    if stalled { append.reply.send(Err(self.rejection())) } else { self.take(append).await }
+                    if stalled { append.reply.send(Err(self.rejection())) } else { self.take(append, slot).await }
                 }
             }
         }
@@ -172,7 +176,9 @@ impl SequencerTask {
             tokio::select! {
                 biased;
                 Some(control) = self.controls.recv() => control.reject(self.rejection()),
-                Some(append) = self.appends.recv() => append.reply.send(Err(self.rejection())),
+                Some((append, _)) = self.appends.next_entry(false) => {
+                    append.reply.send(Err(self.rejection()));
+                }
                 else => return,
             }
         }
@@ -250,12 +256,12 @@ impl SequencerTask {
 
     /// Packs the batch `first`, and as many other queued batches as fit, into one Raft entry and
     /// proposes it.
-    async fn take(&mut self, first: Append) {
+    async fn take(&mut self, first: Append, slot: Slot) {
         let mut next = Some(first);
         while let Some(Append { batch, info, reply }) = next {
             if self.has_sequencer() {
                 if !self.open.has_capacity(&batch, &info) {
-                    self.seal().await;
+                    self.seal(Slot::default()).await;
                 }
                 self.offer(batch, info, reply);
             } else {
@@ -263,9 +269,9 @@ impl SequencerTask {
             }
             let full =
                 self.open.bytes >= ENTRY_BYTES_TARGET || self.open.body.len() >= ENTRY_BATCHES_MAX;
-            next = if full { None } else { self.appends.try_recv().ok() };
+            next = if full { None } else { self.appends.next_batch() };
         }
-        self.seal().await;
+        self.seal(slot).await;
     }
 
     /// Handles a control request. No accepted batch is waiting to be proposed at this point,
@@ -328,8 +334,9 @@ impl SequencerTask {
         reply.send(answer);
     }
 
-    /// Proposes the batches accepted so far as one Raft entry.
-    async fn seal(&mut self) {
+    /// Proposes the batches accepted so far as one Raft entry, which holds `slot` until it has a
+    /// result.
+    async fn seal(&mut self, slot: Slot) {
         let now = self.clock.now();
         let Some(sequencer) = &mut self.sequencer else { return };
         let Some(sealed) = sequencer.seal(now) else { return };
@@ -352,7 +359,11 @@ impl SequencerTask {
         let outcome = propose(self.replica.clone(), proposal, term).await;
         let (ordinal, bytes) = (sealed.ordinal, open.bytes);
         self.bytes_in_flight += bytes;
-        self.in_flight.push(Box::pin(async move { (ordinal, bytes, outcome.await) }));
+        self.in_flight.push(Box::pin(async move {
+            let settlement = outcome.await;
+            drop(slot);
+            (ordinal, bytes, settlement)
+        }));
     }
 
     async fn command(
@@ -406,42 +417,5 @@ impl SequencerTask {
                 reply.send(answer);
             }
         }
-    }
-}
-
-/// Returns a copy of the applied state, or `None` if openraft has stopped.
-async fn machine(replica: Replica) -> Option<tidelog_state::partition::Machine> {
-    let copy = replica.raft.with_state_machine(|applier| {
-        Box::pin(std::future::ready(applier.machine.partition().cloned()))
-    });
-    copy.await.ok()?
-}
-
-/// Proposes an entry that only the leader of `term` may append. It is rejected in any later term,
-/// even on this node. Resolves when openraft has queued the proposal, and returns a future of its
-/// outcome.
-async fn propose(
-    replica: Replica,
-    proposal: Proposal,
-    term: Term,
-) -> BoxFuture<'static, Settlement> {
-    replica.wake_leader().await;
-    let (responder, outcome) = ProgressResponder::complete_only();
-    let write = replica.raft.write(proposal).with_leader(LeaderId::new(term.0));
-    match write.responder(responder).await {
-        Ok(()) => Box::pin(async move {
-            match outcome.await {
-                Ok(Ok(written)) => match written.data {
-                    Outcome::Partition(outcome) => Settlement::Applied(outcome),
-                    other => unreachable!("unexpected outcome from a partition: {other}"),
-                },
-                Ok(Err(ClientWriteError::ForwardToLeader(_))) => Settlement::Refused,
-                // A later leader truncated the entry, or openraft stopped. The entry may still
-                // commit elsewhere.
-                Ok(Err(_)) | Err(_) => Settlement::Lost,
-            }
-        }),
-        // openraft has stopped, and may or may not have appended the entry.
-        Err(_) => Box::pin(std::future::ready(Settlement::Lost)),
     }
 }
