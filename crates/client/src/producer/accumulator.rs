@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tidelog_types::batch::{self, NewRecord};
 use tidelog_types::{PartitionId, Timestamp, TopicName};
@@ -10,12 +9,15 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::completion::{Completion, Delivery, Written};
+use super::linger::Linger;
 use super::{ProduceError, ProduceFailure, Record};
 
 /// A batch that is not encoded yet. If it is dropped, its deliveries fail with `Closed`.
 pub(super) struct PendingBatch {
     pub(super) builder: batch::Builder,
     pub(super) opened: Instant,
+    /// When the batch stops waiting for more records.
+    pub(super) due: Instant,
     pub(super) promise: Promise,
 }
 
@@ -76,6 +78,15 @@ pub(super) enum Change {
     Closed,
 }
 
+/// Which batches may be sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sendable {
+    /// Only batches that are full or were flushed.
+    Closed,
+    /// Also the open batch, once its linger time has expired.
+    ClosedOrDue,
+}
+
 /// The unsent batches of one partition.
 ///
 /// Invariants:
@@ -86,6 +97,7 @@ pub(super) struct Accumulator {
     topic: TopicName,
     partition: PartitionId,
     batch_bytes_max: usize,
+    linger: Arc<Linger>,
     /// The number of bytes to allocate for the next batch at first. It is the previous batch's
     /// size, so that partitions with little traffic use little memory.
     capacity: usize,
@@ -97,11 +109,17 @@ pub(super) struct Accumulator {
 }
 
 impl Accumulator {
-    pub(super) fn new(topic: TopicName, partition: PartitionId, batch_bytes_max: usize) -> Self {
+    pub(super) fn new(
+        topic: TopicName,
+        partition: PartitionId,
+        batch_bytes_max: usize,
+        linger: Arc<Linger>,
+    ) -> Self {
         Self {
             topic,
             partition,
             batch_bytes_max,
+            linger,
             capacity: 1024,
             open: None,
             closed: VecDeque::new(),
@@ -160,7 +178,9 @@ impl Accumulator {
             maybe_written: false,
             permit,
         };
-        self.open = Some(PendingBatch { builder, opened: Instant::now(), promise });
+        let opened = Instant::now();
+        let due = self.linger.deadline(opened);
+        self.open = Some(PendingBatch { builder, opened, due, promise });
         while self.pending.front().is_some_and(|completion| completion.is_done()) {
             self.pending.pop_front();
         }
@@ -177,23 +197,18 @@ impl Accumulator {
         }
     }
 
-    /// Removes the next batch to send: a closed one, or the open one if its linger time has
-    /// expired.
-    pub(super) fn take(&mut self, linger: Duration, now: Instant) -> Option<PendingBatch> {
-        if self.closed.is_empty()
-            && self.open.as_ref().is_some_and(|open| open.opened + linger <= now)
-        {
+    /// Removes the next batch, if it is ready to send at `now`.
+    pub(super) fn take(&mut self, sendable: Sendable, now: Instant) -> Option<PendingBatch> {
+        if self.closed.is_empty() && self.ready_at(sendable).is_some_and(|at| at <= now) {
             self.close();
         }
         self.closed.pop_front()
     }
 
     /// Returns when the next batch is ready to send, which may be in the past.
-    pub(super) fn ready_at(&self, linger: Duration) -> Option<Instant> {
-        match self.closed.front() {
-            Some(closed) => Some(closed.opened),
-            None => self.open.as_ref().map(|open| open.opened + linger),
-        }
+    pub(super) fn ready_at(&self, sendable: Sendable) -> Option<Instant> {
+        let open = self.open.as_ref().filter(|_| sendable == Sendable::ClosedOrDue);
+        self.closed.front().map(|closed| closed.opened).or(open.map(|open| open.due))
     }
 
     /// Returns when the oldest batch was opened.

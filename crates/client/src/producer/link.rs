@@ -11,7 +11,7 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::completion::Written;
@@ -51,6 +51,10 @@ struct Shared {
     /// The requests in flight, by correlation id. Each value is the channel that delivers the
     /// response to the task that sent the request.
     waiting: Mutex<HashMap<u64, mpsc::UnboundedSender<BatchResponse>>>,
+    /// When the broker last responded for any partition, or else when the link was opened.
+    last_response: Mutex<Instant>,
+    /// When a partition last probed whether the broker is alive.
+    last_probe: Mutex<Option<Instant>>,
 }
 
 impl Link {
@@ -58,7 +62,8 @@ impl Link {
         let channel = cluster.dial(address)?;
         let (requests, outgoing) = mpsc::unbounded_channel();
         let (state, waiting) = (watch::Sender::new(State::Opening), Mutex::default());
-        let shared = Arc::new(Shared { state, waiting });
+        let (last_response, last_probe) = (Mutex::new(Instant::now()), Mutex::default());
+        let shared = Arc::new(Shared { state, waiting, last_response, last_probe });
         let run = run(Arc::clone(&shared), address.to_owned(), channel, outgoing);
         let task = tokio::spawn(run).abort_handle();
         Ok(Arc::new(Self { address: address.to_owned(), shared, requests, task }))
@@ -87,6 +92,22 @@ impl Link {
             Ok(State::Failed(error)) => error.clone(),
             _ => Error::protocol(&self.address, "the produce stream ended unexpectedly"),
         }
+    }
+
+    /// When the broker last responded for any partition.
+    pub(super) fn last_response(&self) -> Instant {
+        *self.shared.last_response.locked()
+    }
+
+    /// Returns whether the caller should probe the broker, which is the case once per `interval`
+    /// among all partitions.
+    pub(super) fn claim_probe(&self, interval: Duration) -> bool {
+        let mut last = self.shared.last_probe.locked();
+        let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
     }
 
     fn has_failed(&self) -> bool {
@@ -131,6 +152,7 @@ impl Shared {
     }
 
     fn on_response(&self, address: &str, response: ProduceResponse) -> Result<(), Error> {
+        *self.last_response.locked() = Instant::now();
         let request = response.correlation_id;
         let waiting = self.waiting.locked().remove(&request);
         let waiting = waiting

@@ -19,6 +19,7 @@ mod accumulator;
 mod completion;
 mod config;
 mod error;
+mod linger;
 mod link;
 mod partitioner;
 mod prepare;
@@ -52,6 +53,7 @@ use crate::cluster::{ANY_BROKER, Cluster, TopicMetadata};
 use crate::{Error, trace};
 use completion::Completion;
 use config::Config;
+use linger::Linger;
 use link::Links;
 use topic::{AppendError, Topic};
 use window::Identity;
@@ -236,6 +238,7 @@ struct Core {
     cluster: Arc<Cluster>,
     config: Config,
     links: Links,
+    linger: Arc<Linger>,
     identity: Identity,
     buffer: Arc<Semaphore>,
     topics: RwLock<BTreeMap<TopicName, Arc<Topic>>>,
@@ -254,6 +257,7 @@ impl Core {
     async fn start(cluster: Arc<Cluster>, config: Config) -> Result<Arc<Self>, Error> {
         let core = Arc::new(Self {
             links: Links::default(),
+            linger: Arc::new(Linger::new(config.linger)),
             identity: new_identity(&cluster).await?,
             buffer: Arc::new(Semaphore::new(config.buffer_bytes)),
             topics: RwLock::default(),

@@ -67,7 +67,8 @@ impl Topic {
         let present = self.partitions.len() as u32;
         let new = (present..metadata.partitions).map(|partition| {
             let id = PartitionId(partition);
-            let accumulator = Accumulator::new(name.clone(), id, batch_bytes);
+            let accumulator =
+                Accumulator::new(name.clone(), id, batch_bytes, Arc::clone(&core.linger));
             let (accumulator, changed) = (Mutex::new(accumulator), Notify::new());
             let partition = Arc::new(Partition { accumulator, changed });
             let name = TopicPartition { topic: name.clone(), partition: id };

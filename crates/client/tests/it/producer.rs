@@ -177,6 +177,45 @@ async fn a_slow_but_live_leader_is_not_abandoned() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_partitions_of_a_slow_broker_share_their_liveness_probes() {
+    let cluster = Cluster::start(1);
+    cluster.world.create(TOPIC, 200);
+    let producer = producer(&cluster).await;
+    write(&producer, 0..1).await;
+    cluster.world.hold(true);
+    let (described, began) = (cluster.world.state().described, Instant::now());
+    for partition in 0..200 {
+        drop(producer.enqueue(record(1).partition(PartitionId(partition))).await.unwrap());
+    }
+    timeout(TIMEOUT, cluster.world.wait(|state| state.described > described + 2)).await.unwrap();
+    cluster.world.hold(false);
+    producer.flush().await.unwrap();
+    let probes = u128::from(cluster.world.state().described - described);
+    assert!(probes <= 1 + began.elapsed().as_millis() / 400, "{probes} in {:?}", began.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_producer_with_a_backlog_fills_its_next_batch_instead_of_sending_small_ones() {
+    let cluster = Cluster::start(1);
+    cluster.world.create(TOPIC, 1);
+    let client = cluster.client().connect().await.unwrap();
+    let producer = client.producer().linger(Duration::ZERO).record_bytes_max(10_000);
+    let producer = producer.buffer_bytes(10_000).build().await.unwrap();
+    cluster.world.hold(true);
+    drop(producer.enqueue(record(0).value("x".repeat(2_000))).await.unwrap());
+    let arrived = cluster.world.wait(|state| !state.topics[TOPIC].partitions[0].log.is_empty());
+    timeout(TIMEOUT, arrived).await.unwrap();
+    let mut last = None;
+    for n in 1..10 {
+        last = Some(producer.enqueue(record(n)).await.unwrap());
+        sleep(Duration::from_millis(5)).await;
+    }
+    cluster.world.hold(false);
+    assert_eq!(timeout(TIMEOUT, last.unwrap()).await.unwrap().unwrap().offset, Offset(9));
+    assert_eq!(cluster.world.state().topics[TOPIC].partitions[0].log.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_buffer_gives_records_back_or_makes_them_wait() {
     let cluster = Cluster::start(1);
     cluster.world.create(TOPIC, 1);

@@ -18,7 +18,10 @@ pub(super) const LEADER_CHECK_DELAY: Duration = Duration::from_millis(400);
 /// How often the producer asks again whether an unresponsive leader was replaced. A longer interval
 /// delays the failover to a new leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// If the leader has not responded for this long, also probe whether its broker is alive.
+/// Replaces `LEADER_CHECK_DELAY` while the broker responds for other partitions. It is then most
+/// likely just busy, and checks from all its partitions would add to its load.
+const BUSY_LEADER_CHECK_DELAY: Duration = Duration::from_secs(3);
+/// If a broker has not responded for any partition for this long, also probe whether it is alive.
 const PROBE_DELAY: Duration = Duration::from_millis(1_500);
 /// The timeout of the liveness probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -42,8 +45,16 @@ impl Sender {
             return;
         }
         let Some(session) = self.session.clone() else { return };
-        let probe = now >= self.last_response + PROBE_DELAY;
-        self.next_check = now + if probe { LEADER_CHECK_DELAY } else { LEADER_CHECK_INTERVAL };
+        let heard = self.last_response.max(session.link.last_response());
+        let due = (heard + LEADER_CHECK_DELAY).min(self.last_response + BUSY_LEADER_CHECK_DELAY);
+        if now < due {
+            self.next_check = due;
+            return;
+        }
+        let is_silent = now >= heard + PROBE_DELAY;
+        let is_slow = is_silent || now >= self.last_response + BUSY_LEADER_CHECK_DELAY;
+        self.next_check = now + if is_slow { LEADER_CHECK_DELAY } else { LEADER_CHECK_INTERVAL };
+        let probe = is_silent && session.link.claim_probe(LEADER_CHECK_DELAY);
         self.leader_check =
             Some(Box::pin(check_leader(Arc::clone(&self.core), self.name.clone(), session, probe)));
     }

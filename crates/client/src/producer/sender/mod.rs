@@ -17,13 +17,16 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
 use self::leader_check::{LEADER_CHECK_DELAY, LeaderStatus};
-use super::accumulator::{Accumulator, PendingBatch};
+use super::accumulator::{Accumulator, PendingBatch, Sendable};
 use super::link::BatchResponse;
 use super::prepare::{Needs, Ready, Session, prepare};
 use super::window::{EncodedBatch, Identity, ResponseEffect, Window};
 use super::{Core, ProduceError, ProduceFailure};
 use crate::Error;
 use crate::cluster::{Leader, maybe};
+
+/// The producer has a backlog while more than one eighth of its buffer is in use.
+const BACKLOG_DIVISOR: usize = 8;
 
 /// The state shared between `enqueue` and a partition's sender task.
 pub(super) struct Partition {
@@ -179,9 +182,11 @@ impl Sender {
     fn encode(&mut self) {
         let now = Instant::now();
         while self.has_space() {
-            let linger = self.core.config.linger;
-            let Some(batch) = self.partition.accumulator.locked().take(linger, now) else { return };
-            let PendingBatch { builder, opened, promise } = batch;
+            let sendable = self.sendable();
+            let Some(batch) = self.partition.accumulator.locked().take(sendable, now) else {
+                return;
+            };
+            let PendingBatch { builder, opened, promise, .. } = batch;
             let records = builder.count();
             match builder.finish(self.core.config.codec(), Some(self.window.next_claim())) {
                 // The batch exceeds the protocol's size limit, which only a single huge record can
@@ -197,6 +202,20 @@ impl Sender {
                     promise.complete(Err(ProduceError::new(ProduceFailure::Encode(error), false)));
                 }
             }
+        }
+    }
+
+    /// If the producer has a backlog, the brokers are behind, and sending a batch early would
+    /// only move its wait to them. The open batch then keeps growing until the partition's earlier
+    /// batches are acknowledged, because large batches cost the brokers less per record.
+    fn sendable(&self) -> Sendable {
+        let capacity = self.core.config.buffer_bytes;
+        let is_backlogged =
+            capacity - self.core.buffer.available_permits() > capacity / BACKLOG_DIVISOR;
+        if is_backlogged && !self.window.is_empty() {
+            Sendable::Closed
+        } else {
+            Sendable::ClosedOrDue
         }
     }
 
@@ -285,7 +304,7 @@ impl Sender {
         let config = &self.core.config;
         let (ready, collected) = {
             let accumulator = self.partition.accumulator.locked();
-            (accumulator.ready_at(config.linger), accumulator.oldest())
+            (accumulator.ready_at(self.sendable()), accumulator.oldest())
         };
         let has_space = self.has_space();
         let oldest = [self.window.oldest(), collected].into_iter().flatten().min();
