@@ -62,6 +62,8 @@ async fn loads_give_sane_figures_and_leave_no_topic() {
     assert!(number(&due, "seconds") > 0.4, "{due}");
     is_sane(&bench("consume --records 2000 --size 100 --clients 3"), 2_000.0, 200_000.0);
     is_sane(&bench("e2e --records 2000 --rate 4000 --size 20"), 2_000.0, 40_000.0);
+    is_sane(&bench("e2e --records 2000 --rate 4000 --size 20 --group"), 2_000.0, 40_000.0);
+    is_sane(&bench("e2e --records 100 --size 20 --group --commit-each"), 100.0, 2_000.0);
 
     let ours = |args: &str| {
         let words = with(args);
@@ -71,6 +73,7 @@ async fn loads_give_sane_figures_and_leave_no_topic() {
     ours("bench e2e --size 19").refused(USAGE, &["--size 19", "20 bytes"]);
     ours("bench produce --topic none").refused(FAILED, &["topic none does not exist"]);
     assert_eq!(ours("topic list -o json").items(), Vec::<Value>::new(), "all topics are gone");
+    assert_eq!(ours("group list -o json").items(), Vec::<Value>::new(), "all groups are gone");
 
     // A topic given with --topic is used as is and not deleted.
     ours("topic create orders --partitions 2").succeeded();
@@ -166,6 +169,7 @@ fn bad_flags_and_directories_are_refused() {
         &["bench", "produce", "--rate", "fast"],
         &["bench", "consume", "--partitions", "0"],
         &["bench", "e2e", "--rate", "0"],
+        &["bench", "e2e", "--commit-each"],
         &["bench", "failover", "--nodes", "2"],
         &["bench", "failover", "--size", "19"],
         &["bench", "partitions", "--idle", "0"],

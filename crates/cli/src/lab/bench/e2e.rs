@@ -12,7 +12,7 @@ use bytes::Bytes;
 use clap::Args;
 use rand::RngCore;
 use tidelog_client::admin::OffsetAt;
-use tidelog_client::{Client, Offset, PartitionId, Position, ReadRecord, Reader};
+use tidelog_client::{Client, Offset};
 use tokio::time::Instant;
 
 use super::latency::Latencies;
@@ -21,8 +21,8 @@ use super::options::{LoadArgs, share};
 use super::payload::{Payloads, Stamp};
 use super::progress::with_progress;
 use super::source::{Plan, Schedule, Workload};
+use super::subscriber::{Commits, Records, Subscriber};
 use super::topic::{Topic, with_topic};
-use super::verify::next_batch;
 use crate::connection::connect;
 use crate::terminal::{Failure, Globals, parse_duration};
 
@@ -40,6 +40,12 @@ pub(crate) struct EndToEndArgs {
     /// How long a producer waits for more records before sending a batch [default: 5ms]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     linger: Option<Duration>,
+    /// Receive the records as the only member of a temporary consumer group
+    #[arg(long)]
+    group: bool,
+    /// Commit each record's offset before receiving the next record
+    #[arg(long, requires = "group")]
+    commit_each: bool,
 }
 
 /// Runs the benchmark, and deletes the topic if it created one.
@@ -68,7 +74,11 @@ async fn measure(
 ) -> Result<Measured, Failure> {
     let clients = args.load.connect(globals).await?;
     let starts = topic.offsets(client, OffsetAt::Latest).await?;
-    let mut reader = follow(client, topic, &starts).await?;
+    let commits = if args.commit_each { Commits::EachRecord } else { Commits::Auto };
+    let mut subscriber = match args.group {
+        true => Subscriber::join(client, topic, &starts, commits).await?,
+        false => Subscriber::read(client, topic, &starts).await?,
+    };
     let (run, payloads) = (rand::rng().next_u64(), Payloads::random(args.load.size));
     let plan = Plan {
         records: Some(args.records),
@@ -79,42 +89,30 @@ async fn measure(
     let sources =
         plan.start(&clients, |client| Stamped { run, client, payloads: payloads.clone() });
     let sources = sources.await?;
-    let mut received = Received::new(run, args, sources.schedule);
+    let mut received = Received::new(run, args, sources.schedule, starts);
+    let begun = Instant::now();
     let sent = async {
         let (_, took) = sources.join().await?;
         Ok::<_, Failure>((topic.offsets(client, OffsetAt::Latest).await?, took))
     };
     let mut sent = pin!(with_progress("sending", args.records, &plan.counter, sent));
-    let (ends, took) = loop {
+    let (ends, sending) = loop {
         tokio::select! {
             biased;
-            batch = next_batch(&mut reader) => received.note(batch?.as_deref())?,
             sent = &mut sent => break sent?,
+            records = subscriber.next() => received.process(&records?, &subscriber).await?,
         }
     };
     // Read to the end of the log even if all records have arrived, to detect duplicates.
-    while !has_reached(&reader, &starts, &ends) {
-        received.note(next_batch(&mut reader).await?.as_deref())?;
+    while !received.has_reached(&ends) {
+        let records = subscriber.next().await?;
+        received.process(&records, &subscriber).await?;
     }
+    // A consumer that commits each record may be much slower than the producers.
+    let took = if args.commit_each { begun.elapsed() } else { sending };
+    subscriber.close(client).await?;
     received.all()?;
     Ok(Measured::new(topic, &args.load, Rate::new(&plan.counter, took), &received.latencies))
-}
-
-/// Creates a reader that tails all partitions from the given offsets.
-async fn follow(client: &Client, topic: &Topic, starts: &[Offset]) -> Result<Reader, Failure> {
-    let starts = (0..).map(PartitionId).zip(starts);
-    let reader = starts.fold(client.reader(), |reader, (partition, start)| {
-        reader.partition(topic.name.clone(), partition, Position::Offset(*start))
-    });
-    Ok(reader.build().await?)
-}
-
-/// Whether the reader has reached the offset in `ends` in every partition. `starts` holds the
-/// offsets at which it began. Both slices are indexed by partition number.
-fn has_reached(reader: &Reader, starts: &[Offset], ends: &[Offset]) -> bool {
-    let next = reader.positions().into_iter().map(|position| position.next);
-    let next = next.zip(starts).map(|(next, start)| next.unwrap_or(*start));
-    next.zip(ends).all(|(next, end)| next >= *end)
 }
 
 /// Generates one client's record values. Each value starts with a record id, so that the reader can
@@ -137,25 +135,35 @@ struct Received {
     run: u64,
     schedule: Schedule,
     seen: Vec<Vec<bool>>,
+    /// The next offset to receive, by partition number.
+    next: Vec<Offset>,
     latencies: Latencies,
 }
 
 impl Received {
-    fn new(run: u64, args: &EndToEndArgs, schedule: Schedule) -> Self {
+    fn new(run: u64, args: &EndToEndArgs, schedule: Schedule, next: Vec<Offset>) -> Self {
         let of = args.load.clients;
         let seen = (0..of).map(|number| vec![false; share(args.records, of, number) as usize]);
-        Self { run, schedule, seen: seen.collect(), latencies: Latencies::new() }
+        Self { run, schedule, seen: seen.collect(), next, latencies: Latencies::new() }
     }
 
-    fn note(&mut self, batch: Option<&[ReadRecord]>) -> Result<(), Failure> {
+    async fn process(&mut self, records: &Records, from: &Subscriber) -> Result<(), Failure> {
         let now = Instant::now();
-        for record in batch.unwrap_or_default() {
+        for record in records.iter() {
+            if let Some(next) = self.next.get_mut(record.partition.0 as usize) {
+                *next = Offset(record.offset.0 + 1);
+            }
             let stamp = record.value.as_deref().and_then(Stamp::read);
             if let Some(stamp) = stamp.filter(|stamp| stamp.run == self.run) {
                 self.receive(stamp, now)?;
             }
         }
-        Ok(())
+        from.finish(records).await
+    }
+
+    /// Whether each partition was read up to its offset in `ends`.
+    fn has_reached(&self, ends: &[Offset]) -> bool {
+        self.next.iter().zip(ends).all(|(next, end)| next >= end)
     }
 
     fn receive(&mut self, stamp: Stamp, now: Instant) -> Result<(), Failure> {
@@ -200,7 +208,7 @@ mod tests {
 
     fn received() -> Received {
         let args = Line::parse_from(["e2e", "--records", "3"]).args;
-        Received::new(7, &args, Schedule::new(Instant::now(), Some(1_000), 2))
+        Received::new(7, &args, Schedule::new(Instant::now(), Some(1_000), 2), Vec::new())
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod produce;
 mod progress;
 mod quantity;
 mod source;
+mod subscriber;
 mod ticker;
 mod topic;
 mod unacked;

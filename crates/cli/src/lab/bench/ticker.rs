@@ -6,11 +6,14 @@ use std::thread;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 /// The tick interval. Records are sent in one burst per tick, because a tick per record would
 /// mostly measure timer overhead.
 pub(super) const TICK: Duration = Duration::from_millis(1);
+
+/// How late a Tokio timer may fire on an idle machine.
+const TIMER_ERROR: Duration = Duration::from_millis(2);
 
 /// A handle to the ticker. The ticker thread runs until all handles are dropped.
 #[derive(Clone, Debug)]
@@ -32,6 +35,11 @@ impl Ticker {
 
     /// Waits for the first tick at or after `due`. Cancel safe.
     pub(super) async fn until(&mut self, due: Instant) {
+        // Skip the ticks of a long wait. With many slow clients, waking each at every tick would
+        // cost more CPU time than their records.
+        if due > Instant::now() + TIMER_ERROR + TICK {
+            sleep_until(due - TIMER_ERROR).await;
+        }
         // This cannot fail, because the ticker thread runs while a receiver exists.
         let _ = self.0.wait_for(|now| *now >= due).await;
     }

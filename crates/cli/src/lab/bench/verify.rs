@@ -11,7 +11,7 @@ use crate::lab::audit::mix;
 use crate::terminal::{Failure, chain};
 
 /// How long to wait for the next batch before failing.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The record count and checksum of one partition. Each record's offset and CRC-32C are hashed
 /// together, and the checksum is the sum of those hashes. Records can therefore be added in any
