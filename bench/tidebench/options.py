@@ -34,10 +34,11 @@ class Options:
     cache: Path
     out: Path
     data: Path | None
+    baseline: Path | None = None
 
     def as_json(self):
         """The options for the results; paths are of no interest to who reads those."""
-        paths = ("tidelog", "cache", "out", "data")
+        paths = ("tidelog", "baseline", "cache", "out", "data")
         return {key: value for key, value in vars(self).items() if key not in paths}
 
 
@@ -73,6 +74,8 @@ def parse(words):
         help="seconds that CPU time is taken over (default: 60)")
     add("--tidelog", type=Path, default=target / "dist" / "tidelog",
         help="dist build of tidelog (default: target/dist/tidelog)")
+    add("--baseline", type=Path, metavar="TIDELOG",
+        help="also measure this build of tidelog, such as the last release")
     add("--cache", type=Path, default=target / "bench",
         help="where the peers are kept once fetched (default: target/bench)")
     add("--out", type=Path, default=target / "bench" / "results",
@@ -80,7 +83,7 @@ def parse(words):
     add("--data", type=Path,
         help="where servers keep their data while they run (default: below --out); a real disk")
     found = parser.parse_args(words)
-    for name in ("tidelog", "cache", "out", "data"):
+    for name in ("tidelog", "baseline", "cache", "out", "data"):
         path = getattr(found, name)
         setattr(found, name, path.resolve() if path else None)
     return Options(**vars(found))

@@ -1,6 +1,7 @@
-"""The produce loads with small batches: many partitions, many producers or small records."""
+"""The loads with small batches: many partitions, many producers, small records or many commits."""
 
 from dataclasses import dataclass
+from typing import Literal
 
 LINGER_MS = 5
 # Half of the Java producer's buffer, which must hold an open batch for every partition.
@@ -16,13 +17,17 @@ class Workload:
     rate: int | None = None
     producers: int = 2
     record_bytes: int = 1024
+    # If set, a consumer group reads the records, and latency counts until it receives them. It
+    # commits its offsets in the background, or after each record.
+    commits: Literal["auto", "each"] | None = None
 
     def title(self) -> str:
         """Describes the load in a heading."""
         rate = f"{self.rate:,} records/s" if self.rate else "Saturated"
+        group = {None: "", "auto": ", to a group", "each": ", to a group that commits each record"}
         return (
             f"{rate}: {self.partitions:,} partitions, {self.producers} producers, "
-            f"values of {self.record_bytes:,} bytes"
+            f"values of {self.record_bytes:,} bytes{group[self.commits]}"
         )
 
     def flags(self) -> list[object]:
@@ -43,4 +48,9 @@ WORKLOADS = {
     "saturated-100": Workload(partitions=100),
     "saturated-1000": Workload(partitions=1000),
     "saturated-small": Workload(partitions=8, record_bytes=100),
+    "group": Workload(partitions=24, rate=5_000, commits="auto"),
+    "group-commits": Workload(partitions=8, rate=200, commits="each"),
 }
+
+# The loads for systems that have no consumer groups.
+PRODUCE_WORKLOADS = [name for name, workload in WORKLOADS.items() if not workload.commits]

@@ -9,7 +9,7 @@ import java.util.Map;
  */
 public final class Load {
     private static final String USAGE =
-            "usage: Load produce|consume|create|failover [--flag value]...";
+            "usage: Load produce|consume|e2e|create|failover [--flag value]...";
 
     private Load() {}
 
@@ -25,6 +25,7 @@ public final class Load {
                 switch (words[0]) {
                     case "produce" -> Produce.run(options);
                     case "consume" -> Consume.run(options);
+                    case "e2e" -> EndToEnd.run(options);
                     case "create" -> Topics.measure(options);
                     case "failover" -> Failover.run(options);
                     default -> throw new IllegalArgumentException(USAGE);
@@ -48,6 +49,7 @@ public final class Load {
         final int rounds;
         final String linger;
         final String batch;
+        final boolean commitEach;
 
         Options(String[] words) {
             Map<String, String> flags = new HashMap<>();
@@ -66,6 +68,7 @@ public final class Load {
             rounds = Integer.parseInt(flags.getOrDefault("--rounds", "5"));
             linger = flags.get("--linger");
             batch = flags.get("--batch");
+            commitEach = "each".equals(flags.get("--commits"));
         }
     }
 }

@@ -2,7 +2,8 @@
 
 from .kafka import Kafka
 from .nats import Nats
-from .tidelog import Tidelog, TidelogKafka, TidelogReplicated, TidelogRetention, TidelogSlowDisk
+from .tidelog import (Tidelog, TidelogBaseline, TidelogKafka, TidelogReplicated, TidelogRetention,
+                      TidelogSlowDisk)
 
 REFERENCE = "tidelog"
 
@@ -29,4 +30,5 @@ def contenders(names, options):
         "kafka": lambda: Kafka("kafka", options),
         "kafka-flush": lambda: Kafka("kafka-flush", options, flush=True),
     }
-    return [known[name]() for name in names]
+    chosen = [known[name]() for name in names]
+    return [TidelogBaseline(options), *chosen] if options.baseline else chosen

@@ -121,7 +121,10 @@ class PeerCluster(Cluster):
     def run_workload(self, workload: Workload, seconds: float, on_start: Callable[[], None]) -> dict:
         flags = ["--seconds", seconds, "--partitions", workload.partitions, *workload.flags(),
                  *self.produce_flags, *self.workload_flags(workload)]
-        return self.run_load("produce", "load", seconds * 3, flags, lambda _: on_start())
+        if workload.commits:
+            flags += ["--commits", workload.commits]
+        mode = "e2e" if workload.commits else "produce"
+        return self.run_load(mode, "load", seconds * 3, flags, lambda _: on_start())
 
     def workload_flags(self, workload: Workload) -> list[object]:
         """The client settings that suit a workload."""

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from ..processes import Process, free_ports, run_tool
-from ..workloads import WORKLOADS, Workload
+from ..workloads import PRODUCE_WORKLOADS, Workload
 from .base import BROKERS, Contender, PeerCluster, started
 
 SERVER = "github.com/nats-io/nats-server/v2"
@@ -37,7 +37,7 @@ class Nats(Contender):
         if always:
             self.label = "NATS, sync always"
             self.ack = "In the Raft logs of a majority, each of which has fsynced it."
-            self.figures = ("produce", "consume", "latency", "failover", *WORKLOADS)
+            self.figures = ("produce", "consume", "latency", "failover", *PRODUCE_WORKLOADS)
         elif batched:
             self.label = "NATS, fast batches"
             self.ack = ("As NATS by default, many records with one ack; the servers limit what a "

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ..processes import POLL_S, Failed, Process, free_ports, run_tool
-from ..workloads import WORKLOADS, Workload
+from ..workloads import PRODUCE_WORKLOADS, WORKLOADS, Workload
 from .base import BROKERS, PARTITIONS, ROUND_MAX_S, Cluster, Contender, Missing, PeerCluster, started
 from .kafka import Kafka, KafkaCluster, java_flags, java_load
 
@@ -74,6 +74,17 @@ class Tidelog(Contender):
 
     def measure_disk(self, data):
         return bench(self.program, "disk", ["--dir", data])
+
+
+class TidelogBaseline(Tidelog):
+    """Another build of Tidelog, such as the last release, with its own client."""
+
+    name = "tidelog-baseline"
+    label = "Tidelog, baseline"
+    figures = ("produce", "consume", "latency", "failover", "partitions", *PRODUCE_WORKLOADS)
+
+    def __init__(self, options) -> None:
+        self.program = options.baseline
 
 
 class TidelogReplicated(Tidelog):
@@ -242,7 +253,11 @@ class TidelogCluster(Cluster):
         self.bench("produce", [*flags, workload.partitions * workload.producers])
         warmed = self.bench("produce", [*flags, (workload.rate or WARM_RECORDS) * WARM_S])
         on_start()
-        return self.bench("produce", [*flags, int((workload.rate or warmed["records_per_s"]) * seconds)])
+        flags.append(int((workload.rate or warmed["records_per_s"]) * seconds))
+        if workload.commits:
+            each = ["--commit-each"] if workload.commits == "each" else []
+            return self.bench("e2e", [*flags, "--group", *each])
+        return self.bench("produce", flags)
 
     def consume(self, topic):
         flags = ["--topic", topic, "--records", self.end_of(topic)]
