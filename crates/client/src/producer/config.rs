@@ -126,6 +126,10 @@ impl ProducerBuilder {
 
     /// Sets how long a batch waits for more records before it is sent. The default is 5 ms. A
     /// longer time trades latency for larger batches and higher throughput.
+    ///
+    /// Batches of several partitions are sent together, so a batch may leave sooner. While more
+    /// than an eighth of the buffer is in use, a batch that is not full also waits for the earlier
+    /// batches of its partition.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.config.linger = linger.min(FOREVER);
         self

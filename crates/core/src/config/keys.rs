@@ -200,7 +200,7 @@ keys! {
     "limits.fetch_streams": u32 = limits.fetch_streams in "1" to "100000";
     "The maximum number of open fetch streams. Further streams fail with `RESOURCE_EXHAUSTED`. A higher value uses more memory."
     "raft.heartbeat": Span = raft.heartbeat in "10ms" to "1s";
-    "The interval between a leader's heartbeats in an active partition. A short interval costs CPU with many partitions. A leader stops serving when a majority of replicas has not responded for 2 s, so with a long interval a single lost heartbeat can interrupt service."
+    "The interval between a leader's heartbeats in an active partition. Acked writes replace heartbeats. A short interval costs CPU with many partitions. A leader stops serving when a majority of replicas has not responded for 2 s, so with a long interval a single lost heartbeat can interrupt service."
     "raft.election_min": Span = raft.election_min in "50ms" to "60s";
     "The minimum Raft election timeout. A dead broker is detected sooner, after `raft.probe_missed`, so this timeout matters when a leader replica fails while its broker stays up. If it is too short, an overloaded broker loses its leaderships. If it is too long, failover from such a replica is slow."
     "raft.election_max": Span = raft.election_max in "100ms" to "120s";

@@ -20,9 +20,13 @@ use crate::config::{Entry, TypeConfig, position};
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// How long the leader delays an append request that only advances the commit index. If new entries
-/// arrive in that time, their request carries the commit index instead. With a shorter
-/// delay, each entry on a broker with many active partitions costs a second request.
-const COMMIT_DELAY: Duration = Duration::from_millis(400);
+/// arrive in that time, their request carries the commit index instead.
+///
+/// On a busy broker, partitions take turns, and a partition's entries are several round trips
+/// apart. The delay grows with the round trip, or each entry would cost a second request there.
+const COMMIT_DELAY_MIN: Duration = Duration::from_millis(50);
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(400);
+const COMMIT_DELAY_ROUND_TRIPS: u32 = 16;
 
 /// Sends one Raft group's append requests to one follower, up to `STREAM_WINDOW` at a time, and
 /// yields the responses in order.
@@ -42,6 +46,9 @@ pub(super) struct Appends<'s, S> {
     /// The position of the last entry that was sent. After a request without entries, this is that
     /// request's `prevLogIndex` and `prevLogTerm`.
     sent: Option<LogPosition>,
+    /// When the last request was sent.
+    sent_at: Instant,
+    commit_delay: Duration,
     /// A delayed request that only advances the commit index, and when to send it.
     commit_only: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
     /// The leader's term, and the earliest time at which the next request may be sent. `None`
@@ -64,6 +71,8 @@ where
             outstanding: 0,
             response_timeout: response_timeout.max(TIMEOUT_MIN),
             sent: None,
+            sent_at: Instant::now(),
+            commit_delay: COMMIT_DELAY_MIN,
             commit_only: None,
             next_at: None,
             failed: false,
@@ -123,7 +132,7 @@ where
                     let response = response
                         .map_err(|_| unreachable("append request timed out"))?
                         .map_err(unreachable)?;
-                    self.outstanding -= 1;
+                    self.record_response();
                     if let Some(ResponseBody::Append(v1::AppendSuccess { last: Some(last) })) = &response.body {
                         link.record_ack(wire::position_in(*last));
                     }
@@ -143,6 +152,14 @@ where
         }
     }
 
+    fn record_response(&mut self) {
+        self.outstanding -= 1;
+        if self.outstanding == 0 {
+            let delay = self.sent_at.elapsed() * COMMIT_DELAY_ROUND_TRIPS;
+            self.commit_delay = delay.clamp(COMMIT_DELAY_MIN, COMMIT_DELAY_MAX);
+        }
+    }
+
     /// Sends an append request, or delays it if it has no entries and only advances the commit
     /// index.
     ///
@@ -159,7 +176,7 @@ where
         if is_commit_only && self.link.group != RaftGroupId::METADATA {
             let due = self.commit_only.take().map(|(_, due)| due);
             self.commit_only =
-                Some((request, due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY)));
+                Some((request, due.unwrap_or_else(|| Instant::now() + self.commit_delay)));
             return Ok(());
         }
         self.commit_only = None;
@@ -186,6 +203,7 @@ where
         stream.send(RequestBody::Append(message), bytes).await.map_err(unreachable)?;
         debug_assert!(self.outstanding < STREAM_WINDOW, "the append window was exceeded");
         self.outstanding += 1;
+        self.sent_at = Instant::now();
         let link = self.link;
         let next_at = link.peers.learner_throttle.take(link.group, term, link.peer.node(), bytes);
         self.next_at = next_at.map(|at| (term, at));

@@ -116,7 +116,9 @@ async fn corrupt_closed_segments_are_repaired_online() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_scrubber_finds_and_repairs_corruption() {
-    let (cluster, count) = written_to(Cluster::scrubbing(ScrubConfig::default()).await).await;
+    // Repeat the passes, because the first may be over before the writes are.
+    let often = ScrubConfig { every: Duration::from_secs(1), ..ScrubConfig::default() };
+    let (cluster, count) = written_to(Cluster::scrubbing(often).await).await;
     let id = *cluster.ids().first().unwrap();
     flip(&cluster, id, &segments(&cluster, id)[1]);
     until("it is mended", || cluster.running[&id].node.stats().damage_repaired == 1).await;
