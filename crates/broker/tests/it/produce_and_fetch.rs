@@ -74,6 +74,31 @@ async fn acked_records_are_read_back_in_order_and_bad_batches_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_topic_is_reported_while_other_metadata_changes() {
+    let mut cluster = Cluster::start(3).await;
+    let mut streams = Vec::new();
+    for broker in 1..=3 {
+        streams.push(Produce::open(cluster.log(broker).await).await);
+    }
+    let create = async {
+        for n in 0..10 {
+            cluster.create_topic(1, &format!("other-{n}"), 1, 3).await;
+        }
+    };
+    let produce = async {
+        for turn in 0.. {
+            let error = streams[turn % 3].put("nothing", 0, batch(&["x"], None)).await.unwrap_err();
+            assert_eq!(code(&error), ErrorCode::UnknownTopicOrPartition, "{error}");
+        }
+    };
+    tokio::select! {
+        () = create => {}
+        () = produce => {}
+    }
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resent_batch_gets_its_first_offset_after_a_change_of_leader() {
     let mut cluster = Cluster::start(3).await;
     cluster.create_topic(1, "orders", 1, 3).await;

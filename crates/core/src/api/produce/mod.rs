@@ -136,9 +136,9 @@ impl Appender {
         let deadline = Instant::now() + deadline(timeout_ms)?;
         session.authorize(Operation::Write, Resource::Topic(at.topic))?;
         let cluster = session.core.cluster()?;
-        let group = match cluster.find(at.topic, at.partition, at.topic_id) {
-            Ok(group) => group,
-            Err(error) => return Err(Rejected::Unknown(cluster, error)),
+        let Ok(group) = cluster.find(at.topic, at.partition, at.topic_id) else {
+            let (topic, topic_id) = (at.topic.into(), at.topic_id.into());
+            return Err(Rejected::Unknown { cluster, topic, partition: at.partition, topic_id });
         };
         let bytes = batch.len();
         let reserved = Reserved::new(session, cluster, group, batch, deadline)?;
@@ -192,8 +192,8 @@ struct QueuedBatch {
 enum Rejected {
     /// The batch is rejected with this error. Refreshing the metadata would not change that.
     Because(Error),
-    /// This broker does not know the topic, but another broker may have just created it.
-    Unknown(Arc<Cluster>, Error),
+    /// This broker does not know the partition, but another broker may have just created it.
+    Unknown { cluster: Arc<Cluster>, topic: Box<str>, partition: u32, topic_id: Box<str> },
 }
 
 impl From<Error> for Rejected {
@@ -203,27 +203,24 @@ impl From<Error> for Rejected {
 }
 
 impl Rejected {
-    /// Returns the error for the producer. For an unknown topic, first refreshes the metadata, and
-    /// tells the producer to retry if the metadata changed.
+    /// Returns the error for the producer. For an unknown partition, first refreshes the metadata,
+    /// and tells the producer to retry if the partition is then known.
     async fn into_error(self, session: &Session) -> Error {
-        let (cluster, unknown) = match self {
+        let (cluster, topic, partition, topic_id) = match self {
             Self::Because(error) => return error,
-            Self::Unknown(cluster, error) => (cluster, error),
-        };
-        let before = cluster.machine().applied();
-        let deadline = Instant::now() + limits::RETRY_AFTER * 10;
-        let caught_up = cluster.catch_up(deadline).await;
-        let changed = cluster.machine().applied() != before;
-        match caught_up {
-            Ok(()) if changed => {
-                let message = format!(
-                    "broker {} had outdated topic metadata and has refreshed it: send the batch again",
-                    session.core.config.broker().0
-                );
-                Error::new(ErrorCode::LeaderNotAvailable, message)
+            Self::Unknown { cluster, topic, partition, topic_id } => {
+                (cluster, topic, partition, topic_id)
             }
-            _ => unknown,
-        }
+        };
+        // If the controller is unreachable, the local metadata is the best that this broker has.
+        let _ = cluster.catch_up(Instant::now() + limits::RETRY_AFTER * 10).await;
+        cluster.find(&topic, partition, &topic_id).err().unwrap_or_else(|| {
+            let message = format!(
+                "broker {} had outdated topic metadata and has refreshed it: send the batch again",
+                session.core.config.broker().0
+            );
+            Error::new(ErrorCode::LeaderNotAvailable, message)
+        })
     }
 }
 
