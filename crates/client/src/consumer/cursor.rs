@@ -71,6 +71,8 @@ struct State {
     /// application had processed records.
     carried_over: Option<FetchPosition>,
     committed: Option<FetchPosition>,
+    /// The offset that the start policy selected, if the group had no committed offset.
+    initial: Option<Offset>,
     high_watermark: Option<Offset>,
     /// The position after the last fetched record.
     fetched: FetchPosition,
@@ -110,6 +112,7 @@ impl Cursor {
             after_seek: false,
             carried_over: None,
             committed,
+            initial: None,
             high_watermark: None,
             fetched: Offset::ZERO.into(),
             retry: false,
@@ -131,7 +134,7 @@ impl Cursor {
             let mut state = new.state.locked();
             (state.paused, state.after_seek, state.carried_over) =
                 (old.paused, true, old.uncommitted());
-            state.high_watermark = old.high_watermark;
+            (state.initial, state.high_watermark) = (old.initial, old.high_watermark);
         }
         old.end(Phase::Ended);
         drop(old);
@@ -233,6 +236,12 @@ impl Cursor {
 
     pub(super) fn committed(&self) -> Option<FetchPosition> {
         self.state.locked().committed
+    }
+
+    /// Returns the offset that the start policy selects, given that a lookup has found `offset`.
+    /// The first lookup decides, because a later one would skip the records written in between.
+    pub(super) fn select_initial(&self, offset: Offset) -> Offset {
+        *self.state.locked().initial.get_or_insert(offset)
     }
 
     /// Records a successful commit.

@@ -128,7 +128,10 @@ impl Core {
                 // During the lookup above, a background task committed this partition's start
                 // offset, so there is nothing left to commit.
                 Ok(_) if cursor.committed().is_some() => {}
-                Ok(listed) => commits.push(Commit::new(Arc::clone(cursor), listed.offset.into())),
+                Ok(listed) => {
+                    let initial = cursor.select_initial(listed.offset);
+                    commits.push(Commit::new(Arc::clone(cursor), initial.into()));
+                }
                 Err(err) => {
                     warn!(%group, %partition, %err, "cannot commit the start offset")
                 }
@@ -158,8 +161,9 @@ impl Core {
             for ((cursor, after_seek), (_, listed)) in cursors.into_iter().zip(listed) {
                 match listed {
                     Ok(listed) => {
-                        let begin = after_seek.unwrap_or(listed.offset);
-                        found.push(Initial { cursor, group: listed.offset.min(begin), begin });
+                        let initial = cursor.select_initial(listed.offset);
+                        let begin = after_seek.unwrap_or(initial);
+                        found.push(Initial { cursor, group: initial.min(begin), begin });
                     }
                     Err(error) if should_retry(&error) => {
                         problem = Some(error);

@@ -193,6 +193,20 @@ async fn closing_commits_a_first_position_that_was_still_being_looked_up() {
     assert_eq!(committed(&cluster, 0), Some(3));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn closing_commits_the_first_position_that_was_found_and_not_a_later_one() {
+    let cluster = cluster(1, 1, 3);
+    let partition = (TOPIC.to_owned(), 0);
+    let code = ErrorCode::CoordinatorNotAvailable;
+    cluster.world.change(|state| state.group(GROUP).rejected.insert(partition, code));
+    let consumer = builder(&cluster).await.start(StartPolicy::Latest).build().await.unwrap();
+    group_is(&cluster, |group| group.journal.iter().any(|line| line == "refused orders/0 3")).await;
+    fill(&cluster.world, TOPIC, 0, &[("3", 100)]);
+    cluster.world.change(|state| state.group(GROUP).rejected.clear());
+    consumer.close().await.unwrap();
+    assert_eq!(committed(&cluster, 0), Some(3));
+}
+
 /// A listener whose `assigned` returns once it is notified.
 struct Gated(Arc<Notify>);
 
