@@ -21,7 +21,7 @@ use super::options::{LoadArgs, share};
 use super::payload::{Payloads, Stamp};
 use super::progress::with_progress;
 use super::source::{Plan, Schedule, Workload};
-use super::subscriber::{Commits, Records, Subscriber};
+use super::subscriber::{Commits, Records, Subscriber, delete_group};
 use super::topic::{Topic, with_topic};
 use crate::connection::connect;
 use crate::terminal::{Failure, Globals, parse_duration};
@@ -48,7 +48,7 @@ pub(crate) struct EndToEndArgs {
     commit_each: bool,
 }
 
-/// Runs the benchmark, and deletes the topic if it created one.
+/// Runs the benchmark, and deletes the topic and the group if it created them.
 pub(crate) async fn run(globals: &Globals, args: EndToEndArgs) -> Result<ExitCode, Failure> {
     if args.load.size < Stamp::BYTES {
         let least = Stamp::BYTES;
@@ -58,10 +58,17 @@ pub(crate) async fn run(globals: &Globals, args: EndToEndArgs) -> Result<ExitCod
         )));
     }
     let client = connect(globals).await?;
+    let group = args.group.then(|| format!("bench-{:016x}", rand::rng().next_u64()));
     let measured = with_topic(&client, &args.load, async |topic| {
-        measure(globals, &client, topic, &args).await
+        measure(globals, &client, topic, group.as_deref(), &args).await
     })
-    .await?;
+    .await;
+    let deleted = match &group {
+        Some(group) => delete_group(&client, group).await,
+        None => Ok(()),
+    };
+    let measured = measured?;
+    deleted?;
     globals.output().item("bench", &measured, |_| measured.page())?;
     Ok(ExitCode::SUCCESS)
 }
@@ -70,14 +77,15 @@ async fn measure(
     globals: &Globals,
     client: &Client,
     topic: &Topic,
+    group: Option<&str>,
     args: &EndToEndArgs,
 ) -> Result<Measured, Failure> {
     let clients = args.load.connect(globals).await?;
     let starts = topic.offsets(client, OffsetAt::Latest).await?;
     let commits = if args.commit_each { Commits::EachRecord } else { Commits::Auto };
-    let mut subscriber = match args.group {
-        true => Subscriber::join(client, topic, &starts, commits).await?,
-        false => Subscriber::read(client, topic, &starts).await?,
+    let mut subscriber = match group {
+        Some(group) => Subscriber::join(client, group, topic, &starts, commits).await?,
+        None => Subscriber::read(client, topic, &starts).await?,
     };
     let (run, payloads) = (rand::rng().next_u64(), Payloads::random(args.load.size));
     let plan = Plan {
@@ -110,7 +118,7 @@ async fn measure(
     }
     // A consumer that commits each record may be much slower than the producers.
     let took = if args.commit_each { begun.elapsed() } else { sending };
-    subscriber.close(client).await?;
+    subscriber.close().await?;
     received.all()?;
     Ok(Measured::new(topic, &args.load, Rate::new(&plan.counter, took), &received.latencies))
 }
