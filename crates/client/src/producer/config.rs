@@ -129,7 +129,7 @@ impl ProducerBuilder {
     ///
     /// Batches of several partitions are sent together, so a batch may leave sooner. While more
     /// than an eighth of the buffer is in use, a batch that is not full also waits for the earlier
-    /// batches of its partition.
+    /// batches of its partition. Above half of the buffer, many partitions also take turns.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.config.linger = linger.min(FOREVER);
         self

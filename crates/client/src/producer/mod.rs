@@ -239,6 +239,7 @@ struct Core {
     config: Config,
     links: Links,
     linger: Arc<Linger>,
+    turns: sender::Turns,
     identity: Identity,
     buffer: Arc<Semaphore>,
     topics: RwLock<BTreeMap<TopicName, Arc<Topic>>>,
@@ -258,6 +259,7 @@ impl Core {
         let core = Arc::new(Self {
             links: Links::default(),
             linger: Arc::new(Linger::new(config.linger)),
+            turns: sender::Turns::default(),
             identity: new_identity(&cluster).await?,
             buffer: Arc::new(Semaphore::new(config.buffer_bytes)),
             topics: RwLock::default(),

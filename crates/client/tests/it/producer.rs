@@ -215,6 +215,53 @@ async fn a_producer_with_a_backlog_fills_its_next_batch_instead_of_sending_small
     assert_eq!(cluster.world.state().topics[TOPIC].partitions[0].log.len(), 2);
 }
 
+/// Builds a producer, and fills half of its buffer with a record for `partition`.
+async fn saturated_producer(cluster: &Cluster, partition: u32) -> Producer {
+    let client = cluster.client().connect().await.unwrap();
+    let producer = client.producer().linger(Duration::ZERO).record_bytes_max(800_000);
+    let producer = producer.buffer_bytes(800_000).build().await.unwrap();
+    producer.warm_up(&TopicName::new(TOPIC).unwrap()).await.unwrap();
+    let large = record(0).value("x".repeat(410_000)).partition(PartitionId(partition));
+    cluster.world.change(|state| state.frozen.insert(1));
+    drop(producer.enqueue(large).await.unwrap());
+    producer
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_batches_of_a_saturated_producer_grow_while_they_wait_for_a_turn() {
+    let cluster = Cluster::start(1);
+    cluster.world.create(TOPIC, 300);
+    let (producer, began) = (saturated_producer(&cluster, 0).await, Instant::now());
+    for n in 0..2 {
+        for partition in 1..300 {
+            drop(producer.enqueue(record(n).partition(PartitionId(partition))).await.unwrap());
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    // A turn without an ack ends after a second.
+    let was_stalled = began.elapsed() >= Duration::from_secs(1);
+    cluster.world.change(|state| state.frozen.clear());
+    timeout(TIMEOUT, producer.flush()).await.unwrap().unwrap();
+    assert!((1..300).all(|partition| cluster.world.values(TOPIC, partition) == values(0..2)));
+    let state = cluster.world.state();
+    let merged = state.topics[TOPIC].partitions.iter().filter(|it| it.log.len() == 1).count();
+    assert!(merged > 100 || was_stalled, "{merged}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_partitions_of_a_frozen_broker_do_not_keep_their_turns() {
+    let cluster = Cluster::start(2);
+    cluster.world.create(TOPIC, 600);
+    let producer = saturated_producer(&cluster, 0).await;
+    // The frozen broker leads the even partitions, which outnumber the turns.
+    for partition in (2..600).step_by(2) {
+        drop(producer.enqueue(record(0).partition(PartitionId(partition))).await.unwrap());
+    }
+    sleep(Duration::from_millis(100)).await;
+    let healthy = producer.enqueue(record(0).partition(PartitionId(1))).await.unwrap();
+    assert_eq!(timeout(TIMEOUT, healthy).await.unwrap().unwrap().offset, Offset(0));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_buffer_gives_records_back_or_makes_them_wait() {
     let cluster = Cluster::start(1);

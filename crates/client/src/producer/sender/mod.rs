@@ -3,6 +3,7 @@
 
 mod leader_check;
 mod recovery;
+mod turn;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,6 +18,8 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
 use self::leader_check::{LEADER_CHECK_DELAY, LeaderStatus};
+use self::turn::Turn;
+pub(super) use self::turn::Turns;
 use super::accumulator::{Accumulator, PendingBatch, Sendable};
 use super::link::BatchResponse;
 use super::prepare::{Needs, Ready, Session, prepare};
@@ -27,6 +30,9 @@ use crate::cluster::{Leader, maybe};
 
 /// The producer has a backlog while more than one eighth of its buffer is in use.
 const BACKLOG_DIVISOR: usize = 8;
+
+/// The producer is saturated while more than half of its buffer is in use.
+const SATURATION_DIVISOR: usize = 2;
 
 /// The state shared between `enqueue` and a partition's sender task.
 pub(super) struct Partition {
@@ -40,6 +46,7 @@ pub(super) struct Sender {
     topic_id: String,
     partition: Arc<Partition>,
     window: Window,
+    turn: Turn,
     session: Option<Session>,
     preparing: Option<BoxFuture<'static, Result<Ready, Error>>>,
     leader_check: Option<BoxFuture<'static, LeaderStatus>>,
@@ -71,6 +78,7 @@ impl Sender {
         let (response_sender, responses) = mpsc::unbounded_channel();
         let now = Instant::now();
         Self {
+            turn: Turn::new(&core.turns),
             core,
             name,
             topic_id,
@@ -127,6 +135,7 @@ impl Sender {
         self.expire_unsafe_retries();
         self.encode();
         self.send();
+        self.update_turn();
         if self.window.is_empty() {
             if let Some(error) = self.topic_error() {
                 return Err(Ended(error));
@@ -170,6 +179,7 @@ impl Sender {
                 self.on_leader_status(status);
                 return Ok(());
             }
+            () = self.turn.begin() => partition.accumulator.locked().close(),
             () = partition.changed.notified() => {}
             () = sleep_until(timer.unwrap_or(self.last_response)), if timer.is_some() => {}
         }
@@ -209,13 +219,28 @@ impl Sender {
     /// only move its wait to them. The open batch then keeps growing until the partition's earlier
     /// batches are acknowledged, because large batches cost the brokers less per record.
     fn sendable(&self) -> Sendable {
+        let divisor = if self.window.is_empty() { SATURATION_DIVISOR } else { BACKLOG_DIVISOR };
+        if self.uses_more_than(divisor) { Sendable::Closed } else { Sendable::ClosedOrDue }
+    }
+
+    /// Whether the producer uses more than `1 / divisor` of its buffer.
+    fn uses_more_than(&self, divisor: usize) -> bool {
         let capacity = self.core.config.buffer_bytes;
-        let is_backlogged =
-            capacity - self.core.buffer.available_permits() > capacity / BACKLOG_DIVISOR;
-        if is_backlogged && !self.window.is_empty() {
-            Sendable::Closed
-        } else {
-            Sendable::ClosedOrDue
+        capacity - self.core.buffer.available_permits() > capacity / divisor
+    }
+
+    /// Requests a turn for an open batch that is due but was held back, and releases a turn that is
+    /// over.
+    fn update_turn(&mut self) {
+        let now = Instant::now();
+        let is_due = || {
+            let ready_at = self.partition.accumulator.locked().ready_at(Sendable::ClosedOrDue);
+            ready_at.is_some_and(|at| at <= now)
+        };
+        if self.window.is_empty() && is_due() {
+            self.turn.request();
+        } else if self.window.is_empty() || self.turn.end().is_none_or(|end| end <= now) {
+            self.turn.release();
         }
     }
 
@@ -299,12 +324,18 @@ impl Sender {
         }
     }
 
-    /// Returns when the next linger time, delivery timeout or leader check is due.
+    /// Returns when the next linger time, delivery timeout, leader check or end of a turn is due.
     fn next_timer(&self) -> Option<Instant> {
         let config = &self.core.config;
+        let sendable = match self.window.is_empty() {
+            true if self.turn.is_waiting() => Sendable::Closed,
+            // Once the open batch is due, it is either sent or needs a turn.
+            true => Sendable::ClosedOrDue,
+            false => self.sendable(),
+        };
         let (ready, collected) = {
             let accumulator = self.partition.accumulator.locked();
-            (accumulator.ready_at(self.sendable()), accumulator.oldest())
+            (accumulator.ready_at(sendable), accumulator.oldest())
         };
         let has_space = self.has_space();
         let oldest = [self.window.oldest(), collected].into_iter().flatten().min();
@@ -314,6 +345,7 @@ impl Sender {
             ready.filter(|_| has_space),
             oldest.map(|opened| opened + config.delivery_timeout),
             silent.then_some(self.next_check),
+            self.turn.end(),
         ];
         due.into_iter().flatten().min()
     }
