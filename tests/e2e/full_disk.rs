@@ -61,9 +61,9 @@ impl Drop for SmallDisk {
 }
 
 /// A cluster in which the brokers in `small` each have a small filesystem. Brokers reject writes
-/// when less than `free_min` is free.
+/// when less than `free_min` is free. They use the journal whenever they have space for it.
 async fn stage(small: &[u32], free_min: &str) -> (Stage, Vec<SmallDisk>) {
-    let storage = format!("[storage]\nfree_min = \"{free_min}\"\n");
+    let storage = format!("[storage]\nfree_min = \"{free_min}\"\n[journal]\npartitions_min = 1\n");
     let mut stage = Stage::with(3, |setup| setup.settings = storage.parse().unwrap()).await;
     let disks = small.iter().map(|id| SmallDisk::mount(stage.cluster.broker(*id).data_dir(), 48));
     let disks = disks.collect();
