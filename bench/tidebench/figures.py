@@ -60,6 +60,7 @@ for _name, _workload in WORKLOADS.items():
         Measure(_name, "records_per_s", "acked records", "records/s"),
         Measure(_name, "cpu_us", "CPU of all brokers per record", "µs", 1),
         Measure(_name, "rss_mib", "memory of a broker", "MiB"),
+        Measure(_name, "elections", "elections", "count"),
     )
 
 # Figures that are taken one after the other on the same cluster.

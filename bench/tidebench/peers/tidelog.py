@@ -252,12 +252,20 @@ class TidelogCluster(Cluster):
         # The first load writes to every partition once, and the second finds the saturated rate.
         self.bench("produce", [*flags, workload.partitions * workload.producers])
         warmed = self.bench("produce", [*flags, (workload.rate or WARM_RECORDS) * WARM_S])
+        epochs = self.leader_epochs("load")
         on_start()
         flags.append(int((workload.rate or warmed["records_per_s"]) * seconds))
         if workload.commits:
             each = ["--commit-each"] if workload.commits == "each" else []
-            return self.bench("e2e", [*flags, "--group", *each])
-        return self.bench("produce", flags)
+            found = self.bench("e2e", [*flags, "--group", *each])
+        else:
+            found = self.bench("produce", flags)
+        return {**found, "elections": self.leader_epochs("load") - epochs}
+
+    def leader_epochs(self, topic: str) -> int:
+        """The sum of a topic's leader epochs, which each election increases."""
+        listed = self.run("partition", "list", topic)["items"]
+        return sum(partition["leader_epoch"] or 0 for partition in listed)
 
     def consume(self, topic):
         flags = ["--topic", topic, "--records", self.end_of(topic)]
