@@ -50,6 +50,8 @@ pub(super) struct Demux {
     /// When `pending` reaches this size, the Raft groups without outstanding calls are removed from
     /// it.
     pending_max: usize,
+    /// Whether this is the peer's stream for control messages, which is the one with the probes.
+    is_control: bool,
 }
 
 /// A reference-counted token that each call holds until it completes, so the count of references
@@ -64,7 +66,8 @@ impl Demux {
         responses: mpsc::UnboundedSender<RaftResponse>,
     ) -> Self {
         let (streams, calls, pending) = (HashMap::new(), JoinSet::new(), HashMap::new());
-        Self { run, from, groups, responses, streams, calls, pending, pending_max: PENDING_MIN }
+        let (pending_max, is_control) = (PENDING_MIN, false);
+        Self { run, from, groups, responses, streams, calls, pending, pending_max, is_control }
     }
 
     /// Routes one request from the peer to its handler. An error means that the peer violated the
@@ -75,6 +78,7 @@ impl Demux {
         let body = request.body.ok_or("the peer sent a Raft request without a body")?;
         match body {
             RequestBody::Probe(probe) => {
+                self.is_control = true;
                 let reachability = &self.groups.peers().reachability;
                 reachability.record(self.from, probe.reachability.as_ref());
                 let reply = v1::ProbeReply {
@@ -143,6 +147,11 @@ impl Demux {
                 // that we already have, because the leader resends them to find where our log ends.
                 Ok(append) if self.lacks_space_for(&append, &handler) => {
                     self.close_stream(stream, "the follower's disk is nearly full");
+                }
+                // No other request follows a heartbeat, so save the cost of an append stream.
+                Ok(append) if self.is_control && append.entries.is_empty() => {
+                    let reply = handler.heartbeat(append);
+                    self.call(stream, pending, reply.map_ok(wire::append_response_out));
                 }
                 Ok(append) => self.append(&handler, stream, append, pending),
                 // A corrupt message closes only this Raft group's append stream.

@@ -49,6 +49,11 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>>;
+    /// Handles a single append request without entries.
+    fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> BoxFuture<'static, Result<StreamAppendResult<TypeConfig>, String>>;
     /// Checks whether this replica's disk has lost data. The leader reports that this replica acked
     /// the entry at `acked`, so the log should still have that entry. `vote` holds the leader's
     /// term and node id.

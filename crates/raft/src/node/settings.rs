@@ -26,9 +26,9 @@ pub struct NodeConfig {
     /// The segment size of the metadata and coordinator logs. Each segment starts with a snapshot,
     /// so smaller segments write more snapshots and larger ones replay more commands at startup.
     pub commands_segment_bytes: u64,
-    /// A leader sends Raft heartbeats when a follower has acked nothing for this long. Failure
-    /// detection normally doesn't depend on them, because the liveness probes between brokers
-    /// (`probe`) are faster.
+    /// A leader sends Raft heartbeats when a follower has acked nothing for this long, or for up
+    /// to twice as long after an entry. Failure detection normally doesn't depend on them, because
+    /// the liveness probes between brokers (`probe`) are faster.
     pub heartbeat: Duration,
     /// The minimum election timeout. It is much longer than the failure timeout (`probe_missed`),
     /// because heartbeats can be late under heavy load, and elections would only add to that load.

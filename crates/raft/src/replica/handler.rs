@@ -37,6 +37,22 @@ impl RequestHandler for Replica {
         self.raft.stream_append(input).boxed()
     }
 
+    fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> BoxFuture<'static, Result<StreamAppendResult<TypeConfig>, String>> {
+        if *self.closing.borrow() {
+            return Box::pin(std::future::ready(Err("the replica is closing".to_owned())));
+        }
+        self.quiescence.record_leader_message();
+        self.failover.record_leader_message();
+        let (raft, prev) = (self.raft.clone(), request.prev_log_id);
+        Box::pin(async move {
+            let response = raft.append_entries(request).await.map_err(|err| err.to_string())?;
+            Ok(response.into_stream_result(prev, prev))
+        })
+    }
+
     fn check_acked(&self, vote: Vote, acked: LogPosition) {
         if self.log.last() < Some(acked) {
             tokio::spawn(self.clone().raise_barrier(vote, acked));

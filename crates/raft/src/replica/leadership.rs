@@ -53,7 +53,8 @@ pub struct Leadership {
 /// steps down by itself when it loses its quorum.
 pub(super) const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// How often a leader that has lost its quorum checks whether the quorum responds again.
+/// How often a leader that has lost its quorum checks whether the quorum responds again. It is also
+/// the shortest interval at which a ready leader checks that it still has one.
 const QUORUM_CHECK: Duration = Duration::from_millis(250);
 
 /// How often a newly elected leader checks whether it can serve clients yet. If it is still not
