@@ -54,6 +54,8 @@ pub mod acl;
 pub mod batch;
 #[cfg(tidelog_faults)]
 pub mod canary;
+#[cfg(tidelog_faults)]
+pub mod cpu_shortage;
 mod deprecated;
 mod durability;
 mod error_code;

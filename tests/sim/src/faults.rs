@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use tidelog_log::sim::{Action, CrashPlan, Fault as DiskFault};
-use tidelog_types::{BrokerId, repeats};
+use tidelog_types::{BrokerId, cpu_shortage, repeats};
 use turmoil::Sim;
 
 use crate::cluster::{CLIENTS, Machine, host};
@@ -53,6 +53,8 @@ pub(crate) enum Kind {
     Moves,
     /// Some messages between brokers are delivered a second time, after a delay.
     Repeats,
+    /// All brokers act as if they were short of CPU time.
+    CpuShortage,
     /// The disk is replaced by an empty one. The broker must never rejoin.
     Wipe,
     /// A bit of a durable record flips while the machine is powered off. The replica must detect
@@ -70,8 +72,8 @@ impl Kind {
     /// of only one copy.
     pub(crate) const LASTING: [Self; 4] = [Self::Wipe, Self::Rot, Self::Decay, Self::Unreadable];
 
-    /// All other kinds, except `Moves` (which needs extra brokers) and `Repeats` (which is drawn
-    /// from its own random stream).
+    /// All other kinds, except `Moves` (which needs extra brokers) and `Repeats` and
+    /// `CpuShortage` (which are drawn from their own random streams).
     pub(crate) const ALL: [Self; 14] = [
         Self::Kill,
         Self::PowerLoss,
@@ -118,7 +120,12 @@ impl Kind {
     const fn is_of_one(self) -> bool {
         !matches!(
             self,
-            Self::PowerLossOfAll | Self::CutAll | Self::TransferStorm | Self::Moves | Self::Repeats
+            Self::PowerLossOfAll
+                | Self::CutAll
+                | Self::TransferStorm
+                | Self::Moves
+                | Self::Repeats
+                | Self::CpuShortage
         )
     }
 }
@@ -346,6 +353,7 @@ fn begin(
         Kind::TransferStorm => machine.storms.transfers.begin(),
         Kind::Moves => machine.storms.moves.begin(),
         Kind::Repeats => repeats::begin(),
+        Kind::CpuShortage => cpu_shortage::begin(),
         Kind::Wipe => {
             observer.wipes(fault.broker);
             machine.lose_disk(sim);
@@ -406,5 +414,6 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
         Kind::TransferStorm => machine.storms.transfers.end(),
         Kind::Moves => machine.storms.moves.end(),
         Kind::Repeats => repeats::end(),
+        Kind::CpuShortage => cpu_shortage::end(),
     }
 }

@@ -32,9 +32,13 @@ const MOVES_PERCENT: u64 = 25;
 /// changes or replica moves.
 const REPLICATED_PERCENT: u64 = 20;
 
-/// The percentage of seeds that duplicate messages between brokers, and the limit on such faults.
-const REPEATS_PERCENT: u64 = 40;
-const REPEATS_MAX: u64 = 6;
+/// The kinds of faults that may overlap with any other, and the names of their random streams.
+const OVERLAPPING: [(Kind, &str); 2] =
+    [(Kind::Repeats, "repeats"), (Kind::CpuShortage, "cpu shortages")];
+
+/// For each such kind, the percentage of seeds that have it, and the limit on its faults.
+const OVERLAPPING_PERCENT: u64 = 40;
+const OVERLAPPING_MAX: u64 = 6;
 
 /// The interval between producer pauses (lulls), and the length of each.
 const LULL_EVERY: Duration = Duration::from_secs(10);
@@ -239,11 +243,13 @@ impl Plan {
             }
             faults.push(fault);
         }
-        let mut repeats = Dice::new(self.seed, "repeats");
-        if repeats.percent(REPEATS_PERCENT) {
-            for _ in 0..repeats.within(1..REPEATS_MAX) {
-                let at = FAULTS_FROM + repeats.ms(0..(self.heal - FAULTS_FROM).as_millis() as u64);
-                faults.push(self.fault(at, &[Kind::Repeats], &mut repeats));
+        for (kind, stream) in OVERLAPPING {
+            let mut dice = Dice::new(self.seed, stream);
+            if dice.percent(OVERLAPPING_PERCENT) {
+                for _ in 0..dice.within(1..OVERLAPPING_MAX) {
+                    let at = FAULTS_FROM + dice.ms(0..(self.heal - FAULTS_FROM).as_millis() as u64);
+                    faults.push(self.fault(at, &[kind], &mut dice));
+                }
             }
         }
         if let Some(roster) = &self.roster {

@@ -28,6 +28,11 @@ const COMMIT_DELAY_MIN: Duration = Duration::from_millis(50);
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(400);
 const COMMIT_DELAY_ROUND_TRIPS: u32 = 16;
 
+/// While small entries flow, their requests carry the commit index only this often, or after this
+/// many bytes. The follower then applies several entries at once, which costs little more than one.
+const APPLY_INTERVAL: Duration = Duration::from_millis(200);
+const APPLY_BYTES: usize = 256 * 1024;
+
 /// Sends one Raft group's append requests to one follower, up to `STREAM_WINDOW` at a time, and
 /// yields the responses in order.
 pub(super) struct Appends<'s, S> {
@@ -54,6 +59,10 @@ pub(super) struct Appends<'s, S> {
     /// The leader's term, and the earliest time at which the next request may be sent. `None`
     /// unless the follower is a learner whose replication is rate-limited.
     next_at: Option<(Term, Instant)>,
+    /// When the next request may be sent, if the follower is a straggler.
+    next_burst: Option<Instant>,
+    /// When the commit index was last sent, and the size of the entries that were sent since.
+    commit_sent: Option<(Instant, usize)>,
     failed: bool,
 }
 
@@ -75,6 +84,8 @@ where
             commit_delay: COMMIT_DELAY_MIN,
             commit_only: None,
             next_at: None,
+            next_burst: None,
+            commit_sent: None,
             failed: false,
         }
     }
@@ -114,12 +125,16 @@ where
             };
             let commit_due = self.commit_only.as_ref().map(|(_, due)| *due);
             let (input, next_at, link) = (self.input.as_mut(), self.next_at, self.link);
+            let next_burst = self.next_burst;
             let next_request = async {
                 match input {
                     Some(input) if open => {
                         if let Some((term, at)) = next_at {
                             let throttle = &link.peers.learner_throttle;
                             throttle.wait(link.group, term, link.peer.node(), at).await;
+                        }
+                        if let Some(at) = next_burst {
+                            sleep_until(at).await;
                         }
                         input.next().await
                     }
@@ -154,6 +169,9 @@ where
 
     fn record_response(&mut self) {
         self.outstanding -= 1;
+        if let Some(stragglers) = &self.link.stragglers {
+            stragglers.record_response(self.link.peer.node());
+        }
         if self.outstanding == 0 {
             let delay = self.sent_at.elapsed() * COMMIT_DELAY_ROUND_TRIPS;
             self.commit_delay = delay.clamp(COMMIT_DELAY_MIN, COMMIT_DELAY_MAX);
@@ -194,7 +212,12 @@ where
         let term = Term(request.vote.leader_id.term);
         let before = request.prev_log_id.as_ref().map(position);
         self.sent = request.entries.last().map(Entry::position).or(before);
+        let is_uncommitted = request.leader_commit.as_ref().map(position) < self.sent;
         let (mut message, bytes) = wire::append_out(request);
+        let entries = message.entries.len();
+        if self.withholds_commit(entries > 0 && is_uncommitted, bytes) {
+            message.commit = None;
+        }
         message.acked = self.link.acked(before, self.stream.is_none()).map(wire::position_out);
         let stream = match &mut self.stream {
             Some(stream) => stream,
@@ -207,7 +230,24 @@ where
         let link = self.link;
         let next_at = link.peers.learner_throttle.take(link.group, term, link.peer.node(), bytes);
         self.next_at = next_at.map(|at| (term, at));
+        let stragglers = link.stragglers.as_ref().filter(|_| link.group != RaftGroupId::METADATA);
+        self.next_burst =
+            stragglers.and_then(|all| all.next_burst(link.peer.node(), entries, bytes));
         Ok(())
+    }
+
+    /// Decides whether a request of `bytes` goes without the commit index. That is possible only if
+    /// it `has_uncommitted` entries, because their commit then causes another request.
+    fn withholds_commit(&mut self, has_uncommitted: bool, bytes: usize) -> bool {
+        let may_wait = has_uncommitted && self.link.group != RaftGroupId::METADATA;
+        if let Some((at, since)) = self.commit_sent.as_mut().filter(|_| may_wait) {
+            *since += bytes;
+            if at.elapsed() < APPLY_INTERVAL && *since < APPLY_BYTES {
+                return true;
+            }
+        }
+        self.commit_sent = Some((Instant::now(), 0));
+        false
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! - Sending: openraft calls [`network`], which pipelines entries through [`appends`] onto a
 //!   [`session`]. Each [`peer`] maintains its connection and detects failures.
+//!   A busy leader sends less often to the [`stragglers`], which its commits don't need.
 //! - Receiving: [`server`] checks the caller's identity, and [`demux`] routes each request to its
 //!   Raft group.
 //! - [`wire`] converts between openraft's messages and protobuf.
@@ -29,6 +30,7 @@ pub(crate) mod rejections;
 mod repeats;
 pub(crate) mod server;
 pub(crate) mod session;
+pub(crate) mod stragglers;
 pub(crate) mod wire;
 
 /// The maximum size of a gRPC message between brokers. It must fit the largest log entry plus the

@@ -28,6 +28,7 @@ use super::peer::{Connection, Peer, PeerStatus};
 use super::peers::Peers;
 use super::rejections::PreVoteRejections;
 use super::session::Session;
+use super::stragglers::Stragglers;
 use super::wire;
 use crate::config::{Snapshot, SnapshotData, TypeConfig, Vote};
 
@@ -53,13 +54,16 @@ pub(crate) struct Network {
     pub(crate) group: RaftGroupId,
     pub(crate) peers: Arc<Peers>,
     pub(crate) rejections: Arc<PreVoteRejections>,
+    pub(crate) stragglers: Arc<Stragglers>,
 }
 
 impl Network {
     fn link(&self, target: NodeId, lane: Lane) -> Link {
         let (peer, peers) = (self.peers.get(target), Arc::clone(&self.peers));
         let rejections = Arc::clone(&self.rejections);
-        Link { group: self.group, peer, peers, rejections, lane, acked: Mutex::default() }
+        let stragglers = matches!(lane, Lane::Appends).then(|| Arc::clone(&self.stragglers));
+        let acked = Mutex::default();
+        Link { group: self.group, peer, peers, rejections, stragglers, lane, acked }
     }
 }
 
@@ -90,6 +94,8 @@ pub(crate) struct Link {
     pub(super) peer: Arc<Peer>,
     pub(super) peers: Arc<Peers>,
     rejections: Arc<PreVoteRejections>,
+    /// `None` for a link that carries only heartbeats.
+    pub(super) stragglers: Option<Arc<Stragglers>>,
     lane: Lane,
     /// The last entry that the follower has acked to this leader.
     acked: Mutex<Option<LogPosition>>,
@@ -167,6 +173,15 @@ impl Link {
         match self.call(body, option).await? {
             ResponseBody::Vote(reply) => wire::vote_reply_in(reply).map_err(unreachable),
             other => Err(unexpected(&other)),
+        }
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        if let Some(stragglers) = self.stragglers.as_ref().filter(|_| self.acked.locked().is_some())
+        {
+            stragglers.forget(self.peer.node());
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::coordinator::Coordinator;
 use crate::link::network::Network;
 use crate::link::peers::CAMPAIGN_TIMEOUT;
 use crate::link::rejections::PreVoteRejections;
+use crate::link::stragglers::Stragglers;
 use crate::metadata::Metadata;
 use crate::partition::sequencing::SequencerTask;
 use crate::partition::sequencing::queue::AppendQueue;
@@ -333,8 +334,10 @@ impl Node {
             let applier = shared.blocking(applier).await??;
             let (peers, rejections) =
                 (Arc::clone(&shared.peers), Arc::<PreVoteRejections>::default());
-            let network = Network { group, peers, rejections: Arc::clone(&rejections) };
             let me = shared.config.node;
+            let slots = Arc::clone(&shared.proposals);
+            let stragglers = Arc::new(Stragglers::new(me, slots, shared.started));
+            let network = Network { group, peers, rejections: Arc::clone(&rejections), stragglers };
             let record = shared.votes.get(group).unwrap_or_default();
             let torn_in = is_torn.then(|| record.vote.map_or(Term(0), |vote| vote.term));
             let barrier = CatchUpBarrier::new(record.owed, torn_in);

@@ -97,6 +97,11 @@ impl ProposalSlots {
         Admission::Queued(slot)
     }
 
+    /// Whether the node is short of CPU time, so that the limit applies.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.0.locked().is_limited()
+    }
+
     fn take(self: &Arc<Self>, state: &mut State) -> Slot {
         state.in_use[0] += 1;
         state.was_busy |= state.slots_in_use() >= SLOTS_MIN;
@@ -137,19 +142,27 @@ impl ProposalSlots {
         state.period += 1;
         state.in_use = [0, state.in_use[0]];
         self.grant(&mut state);
-        state.is_monitored = std::mem::take(&mut state.was_busy) || state.limited_until.is_some();
+        state.is_monitored = std::mem::take(&mut state.was_busy) || state.is_limited();
         state.is_monitored
     }
 }
 
 impl State {
+    fn is_limited(&self) -> bool {
+        #[cfg(tidelog_faults)]
+        if tidelog_types::cpu_shortage::is_on() {
+            return true;
+        }
+        self.limited_until.is_some()
+    }
+
     fn slots_in_use(&self) -> usize {
         self.in_use[0] + self.in_use[1]
     }
 
     fn has_free_slot(&self) -> bool {
         let limit = SLOTS_MIN.max(self.waiters.len() / WAITERS_PER_SLOT);
-        self.limited_until.is_none() || self.slots_in_use() < limit
+        !self.is_limited() || self.slots_in_use() < limit
     }
 }
 
@@ -201,15 +214,17 @@ mod tests {
         }
     }
 
-    /// Returns slots whose limit applies because timers fired late, and of which none is in use.
-    async fn limited() -> Arc<ProposalSlots> {
-        let slots = Arc::default();
-        let _busy = granted(&slots, SLOTS_MIN);
-        for _ in 0..6 {
-            tokio::task::yield_now().await;
-            advance(SAMPLE_INTERVAL + SAMPLE_MAX).await;
+    impl ProposalSlots {
+        /// Returns slots whose limit applies because timers fired late, and of which none is in use.
+        pub(crate) async fn limited() -> Arc<Self> {
+            let slots = Arc::default();
+            let _busy = granted(&slots, SLOTS_MIN);
+            for _ in 0..6 {
+                tokio::task::yield_now().await;
+                advance(SAMPLE_INTERVAL + SAMPLE_MAX).await;
+            }
+            slots
         }
-        slots
     }
 
     #[tokio::test(start_paused = true)]
@@ -234,7 +249,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn late_timers_make_small_entries_take_turns() {
-        let slots = limited().await;
+        let slots = ProposalSlots::limited().await;
         let mut held = granted(&slots, SLOTS_MIN);
         let (gone, mut first, mut second) = (queued(&slots), queued(&slots), queued(&slots));
         assert!(matches!(slots.acquire(SMALL_BYTES), Admission::Granted(_)));
@@ -248,7 +263,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_limit_grows_with_the_number_of_waiting_partitions() {
-        let slots = limited().await;
+        let slots = ProposalSlots::limited().await;
         let _held = granted(&slots, SLOTS_MIN);
         let mut waiters: Vec<_> = (0..496).map(|_| queued(&slots)).collect();
         let more: Vec<_> = waiters.iter_mut().filter_map(|slot| slot.try_recv().ok()).collect();
@@ -257,7 +272,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entries_that_never_commit_lose_their_slots() {
-        let slots = limited().await;
+        let slots = ProposalSlots::limited().await;
         let (stuck, begun) = (granted(&slots, SLOTS_MIN), Instant::now());
         let _slot = queued(&slots).await.unwrap();
         assert!((LEASE..=LEASE * 2).contains(&begun.elapsed()), "{:?}", begun.elapsed());
@@ -268,7 +283,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_limit_and_its_monitor_end_when_timers_are_on_time_again() {
-        let slots = limited().await;
+        let slots = ProposalSlots::limited().await;
         sleep(LIMITED_FOR * 2).await;
         assert_eq!(Arc::strong_count(&slots), 1);
         granted(&slots, 100);
