@@ -18,6 +18,7 @@ use crate::log::{Log, SegmentSync};
 pub(super) struct JournalFile {
     pub(super) path: PathBuf,
     members: BTreeMap<RaftGroupId, Member>,
+    writes: usize,
 }
 
 /// A log that has writes in the journal. Its segment must be synced even if the log is dropped.
@@ -30,11 +31,17 @@ pub(crate) struct Member {
 
 impl JournalFile {
     pub(super) const fn new(path: PathBuf) -> Self {
-        Self { path, members: BTreeMap::new() }
+        Self { path, members: BTreeMap::new(), writes: 0 }
     }
 
+    /// Records one write of a log.
     pub(super) fn add(&mut self, member: Member) {
         self.members.insert(member.group, member);
+        self.writes += 1;
+    }
+
+    pub(super) fn writes_per_log(&self) -> usize {
+        self.writes / self.members.len().max(1)
     }
 }
 

@@ -17,6 +17,9 @@ const EXTENSION: &str = ".journal";
 /// write its metadata.
 const PREALLOCATE_BYTES_MAX: u64 = 1024 * 1024;
 
+/// A larger frame does not preallocate. The zeros would double its cost for little gain.
+const PREALLOCATING_FRAME_BYTES_MAX: usize = 32 * 1024;
+
 /// The path of the journal file with this number.
 pub(super) fn path(data: &Path, number: u64) -> PathBuf {
     data.join(format!("{number:020}{EXTENSION}"))
@@ -57,7 +60,8 @@ impl Writer {
         let mut bytes = frame.finish(self.end);
         let end = self.end + bytes.len() as u64;
         if end > self.file_end {
-            let zeros = self.end.min(PREALLOCATE_BYTES_MAX);
+            let is_small = bytes.len() <= PREALLOCATING_FRAME_BYTES_MAX;
+            let zeros = if is_small { self.end.min(PREALLOCATE_BYTES_MAX) } else { 0 };
             bytes.resize(bytes.len() + zeros as usize, 0);
             self.file_end = end + zeros;
         }

@@ -7,7 +7,8 @@
 //! 1. A [round] writes each waiting log's entries to its segment, without syncing it.
 //! 2. The round appends a copy of all those bytes to the journal file, and syncs that file. The
 //!    entries are now durable, and their callbacks run.
-//! 3. Every 30 seconds or 128 MiB, a [drain] syncs the segments and deletes the file.
+//! 3. Once the file has saved enough fsyncs, and at least every 30 seconds, a [drain] syncs the
+//!    segments and deletes the file.
 //!
 //! After a crash, a [replay] writes the copies to the segments again before any log is
 //! opened. So readers, recovery and repair see only segments, and never read the journal.
@@ -54,8 +55,12 @@ use crate::stats::Stats;
 /// twice.
 pub(crate) const WRITE_BYTES_MAX: u64 = 128 * 1024;
 
-/// The size at which a journal file is drained. Each drain costs one fdatasync per active log, and
-/// a larger file takes longer to replay.
+/// A journal file is drained once it has this many writes for each of its logs. A drain costs one
+/// fdatasync per log, but waiting longer makes it a burst of writes that delays acks.
+const WRITES_PER_LOG: usize = 32;
+
+/// The sizes between which [`WRITES_PER_LOG`] applies. A larger file takes longer to replay.
+const FILE_BYTES_MIN: u64 = 8 * 1024 * 1024;
 const FILE_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
 /// The journal is not used while it has more files than this, because drains are not keeping up.
@@ -110,6 +115,15 @@ impl State {
             && !self.is_low_on_space
             && self.paused_ticks == 0
             && self.files.len() <= FILES_MAX
+    }
+
+    /// Whether the newest file, which has grown to `bytes`, takes no more frames. It keeps growing
+    /// while an earlier file is being drained.
+    fn is_file_full(&self, bytes: u64) -> bool {
+        let has_paid_off =
+            matches!(&self.files[..], [only] if only.writes_per_log() >= WRITES_PER_LOG);
+        bytes >= FILE_BYTES_MAX
+            || (bytes >= FILE_BYTES_MIN && has_paid_off && !self.is_drain_queued)
     }
 }
 

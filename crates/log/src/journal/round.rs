@@ -9,7 +9,7 @@ use tracing::warn;
 use super::drain::{JournalFile, Member};
 use super::file::{self, Writer};
 use super::frame::Frame;
-use super::{FILE_BYTES_MAX, Journal, PAUSE_TICKS, lock};
+use super::{Journal, PAUSE_TICKS, lock};
 use crate::flusher::FlushJob;
 use crate::log::{JournaledFlush, Log};
 
@@ -110,7 +110,7 @@ impl Journal {
         if appended.is_err() {
             self.state().paused_ticks = PAUSE_TICKS;
         }
-        if !appended.as_ref().is_ok_and(|bytes| *bytes < FILE_BYTES_MAX) {
+        if !appended.as_ref().is_ok_and(|bytes| !self.state().is_file_full(*bytes)) {
             *writer = None;
             drop(writer);
             self.drain_later();

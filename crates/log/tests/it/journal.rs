@@ -162,6 +162,20 @@ fn a_journal_in_use_is_replaced_after_30_ticks() {
 }
 
 #[test]
+fn a_busy_journal_is_replaced_once_it_has_32_writes_per_log() {
+    let mut it = Fixture::new();
+    it.node = Node::stepped(&it.disk).segment_bytes(8 << 20);
+    it.logs = (0..LOGS).map(|number| open(&it.node, number).unwrap()).collect();
+    it.node.env.votes.journal().set_logs_min(Some(1));
+    for _ in 1..32 {
+        assert_eq!(it.round_of(100_000), 1);
+    }
+    assert_eq!(it.round_of(100_000), 1 + u64::from(LOGS));
+    assert!(it.files().is_empty());
+    it.assert_survives(32);
+}
+
+#[test]
 fn the_segments_of_dropped_logs_are_synced_too() {
     let mut it = Fixture::new();
     it.round();
