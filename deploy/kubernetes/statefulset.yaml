@@ -195,7 +195,7 @@ spec:
               # It fails immediately unless User:CN=monitor has Describe on Cluster.
               exec:
                 command: ["/usr/bin/tidelog", "cluster", "can-stop", "--wait", "10m"]
-          # A broker uses at most 3584 MiB with the default limits, plus 512 KiB per replica
+          # A broker uses at most 3584 MiB with the default limits, plus 1 MiB per replica
           # (docs/limits.md). The request equals the limit, so the node reserves all of it.
           resources:
             requests: {cpu: "1", memory: 4Gi}

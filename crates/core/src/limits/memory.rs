@@ -76,8 +76,9 @@ pub fn memory_bytes_max(config: &Config) -> u64 {
         + COMPACT_BYTES
 }
 
-/// The memory of one replica, in bytes.
-pub const MEMORY_PER_REPLICA: u64 = 512 << 10;
+/// The memory of one replica, in bytes. A replica approaches it after a few thousand entries, once
+/// it has used all of openraft's ring buffers.
+pub const MEMORY_PER_REPLICA: u64 = 1 << 20;
 
 /// The files that a replica normally has open at most: its active segment, and a closed segment
 /// that is being read. An idle replica has only its active segment open.
