@@ -73,6 +73,7 @@ mod stage;
 mod stops;
 mod tls_migration;
 mod torn_tails;
+mod transactions;
 mod trims;
 mod upgrade;
 mod witness;

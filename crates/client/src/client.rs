@@ -9,7 +9,7 @@ use crate::settings::{FOREVER, invalid, millis};
 use crate::tls::{Tls, TlsSettings};
 use crate::{
     Admin, BatchHandler, ConsumerBuilder, Credentials, Environment, Error, Handler, IntoTopicName,
-    ProducerBuilder, ReaderBuilder, RunnerBuilder, Security,
+    ProducerBuilder, ReaderBuilder, RunnerBuilder, Security, Transform,
 };
 
 /// The shortest interval between periodic metadata refreshes that a user can set. It keeps
@@ -71,6 +71,36 @@ impl Client {
         handler: impl BatchHandler,
     ) -> RunnerBuilder {
         RunnerBuilder::batches(self, group.into(), topics, handler)
+    }
+
+    /// Like [`Client::run`], but writes the records that `handler` returns in the same transaction as
+    /// the offsets of their input. Read-committed consumers see the output of each input record
+    /// exactly once, although the handler may be called for it more than once.
+    ///
+    /// Each running instance needs its own `transactional_id`, which should stay the same when that
+    /// instance restarts.
+    ///
+    /// ```no_run
+    /// # async fn example(client: tidelog_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use tidelog_client::{HandlerError, ReadRecord, Record, StartPolicy};
+    ///
+    /// async fn bill(order: ReadRecord) -> Result<Vec<Record>, HandlerError> {
+    ///     Ok(vec![Record::to("invoices").value(order.value.unwrap_or_default())])
+    /// }
+    ///
+    /// let runner = client.run_exactly_once("billing", ["orders"], "billing-1", bill);
+    /// runner.start(StartPolicy::Earliest).build().await?.wait().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn run_exactly_once<T: IntoTopicName>(
+        &self,
+        group: impl Into<String>,
+        topics: impl IntoIterator<Item = T>,
+        transactional_id: impl Into<String>,
+        handler: impl Transform,
+    ) -> RunnerBuilder {
+        RunnerBuilder::exactly_once(self, group.into(), topics, transactional_id.into(), handler)
     }
 
     pub(crate) fn environment(&self) -> &Environment {

@@ -201,6 +201,7 @@ impl Error {
                 Some(
                     ErrorCode::Unauthenticated
                         | ErrorCode::TopicAuthorizationFailed
+                        | ErrorCode::TransactionalIdAuthorizationFailed
                         | ErrorCode::GroupAuthorizationFailed
                         | ErrorCode::ClusterAuthorizationFailed
                 )

@@ -4,6 +4,7 @@
 //! clone, and it builds the other components:
 //!
 //! - [`Producer`] batches records and writes them idempotently and in order.
+//! - [`TransactionalProducer`] writes records and commits a consumer's offsets atomically.
 //! - [`Consumer`] reads as a member of a consumer group, and commits offsets.
 //! - [`Runner`] wraps a consumer. It calls your handler for each record, retries failures, and
 //!   sends records that keep failing to a dead-letter topic.
@@ -50,8 +51,7 @@
 //! The producer is always idempotent, as in KIP-98: each batch carries a producer id, an epoch and
 //! a sequence number, and the leader discards duplicates. Retries therefore neither duplicate nor
 //! reorder records, even across a failover. If a batch fails permanently, the producer bumps its
-//! epoch and continues (KIP-360). One delivery timeout covers all retries (KIP-91). There are no
-//! transactions.
+//! epoch and continues (KIP-360). One delivery timeout covers all retries (KIP-91).
 //!
 //! Records with a key are partitioned with murmur2, like in Kafka's Java client. Records without a
 //! key use sticky partitioning (KIP-480).
@@ -63,8 +63,10 @@
 //! released it. Unlike in Kafka, heartbeats are long polls, so a member learns of a change
 //! immediately. Static membership follows KIP-345.
 //!
-//! Delivery is at least once. The consumer differs from Kafka's in these ways:
+//! Delivery is at least once, or exactly once with a [`Transaction`] or
+//! [`Client::run_exactly_once`]. The consumer differs from Kafka's in these ways:
 //!
+//! - It reads only committed transactions by default, see [`Isolation`].
 //! - It commits only records that you have marked as processed with [`Consumer::mark`], not
 //!   everything that it has returned. You can mark records in any order.
 //! - A [`StartPolicy`] (`auto.offset.reset`) is required. It applies only when the group has no
@@ -139,14 +141,15 @@ pub use environment::{
 pub use error::{Attempt, BrokerError, Error};
 pub use group::{CommittedOffset, OffsetCommit};
 pub use producer::{
-    Compression, Delivery, IntoTopicName, Murmur2, Partitioner, ProduceError, ProduceFailure,
-    Producer, ProducerBuilder, Record, RecordMetadata, TryEnqueueError, murmur2,
+    AbortCause, Compression, Delivery, IntoTopicName, Murmur2, Partitioner, ProduceError,
+    ProduceFailure, Producer, ProducerBuilder, Record, RecordMetadata, Recovery, Transaction,
+    TransactionError, TransactionalProducer, TryEnqueueError, murmur2,
 };
 pub use reader::{Position, ReadError, ReadPosition, ReadRecord, Reader, ReaderBuilder, Until};
 pub use runner::{
     BatchHandler, DEAD_LETTER_ATTEMPTS, DEAD_LETTER_ERROR, DEAD_LETTER_FIRST_FAILURE,
     DEAD_LETTER_OFFSET, DEAD_LETTER_PARTITION, DEAD_LETTER_TOPIC, DeadLetters, Handler,
-    HandlerError, HandlerErrorKind, Retry, RunError, Runner, RunnerBuilder, RunnerStats,
+    HandlerError, HandlerErrorKind, Retry, RunError, Runner, RunnerBuilder, RunnerStats, Transform,
 };
 pub use security::Security;
 
@@ -157,7 +160,8 @@ pub use trace::{InvalidTraceContext, TRACEPARENT, TRACESTATE, TraceContext};
 pub use trace::{OtlpError, OtlpExport};
 
 pub use tidelog_types::batch::{Header, HeaderName};
+pub use tidelog_types::transaction::{Isolation, ProducerIdentity};
 pub use tidelog_types::{
-    BrokerId, ErrorCode, GroupName, Kind, Offset, PartitionId, Timestamp, TopicId, TopicName,
-    TopicPartition, acl, user,
+    BrokerId, ErrorCode, GroupName, Kind, Offset, PartitionId, ProducerEpoch, ProducerId,
+    Timestamp, TopicId, TopicName, TopicPartition, acl, user,
 };

@@ -111,4 +111,6 @@ pub enum Resource<'a> {
     Topic(&'a str),
     /// A consumer group, by id.
     Group(&'a str),
+    /// A transactional id.
+    TransactionalId(&'a str),
 }

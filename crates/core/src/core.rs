@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tidelog_proto::v1::Error;
 use tidelog_raft::{Node, RaftServer};
-use tidelog_types::ErrorCode;
+use tidelog_types::{ErrorCode, Timestamp};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
@@ -16,6 +16,7 @@ use crate::bootstrap::handshake::Handshake;
 use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
 use crate::config::{AuthorizationMode, Config, KafkaConfig, Settings};
+use crate::coordinator::transactions::Completions;
 use crate::coordinator::{Lags, Sessions};
 use crate::environment::Environment;
 use crate::limits;
@@ -45,6 +46,8 @@ pub struct Core {
     pub(crate) sessions: Sessions,
     /// The measured lag of consumer groups.
     pub(crate) lags: Lags,
+    /// The tasks that finish decided transactions.
+    pub(crate) completions: Completions,
     /// The memory budget for produced batches that are waiting for an ack.
     pub(crate) in_flight: Arc<Budget>,
     /// The memory budget for batches that were read for consumers but not sent yet.
@@ -106,6 +109,7 @@ impl Core {
             kafka_counters: KafkaCounters::default(),
             sessions: Sessions::default(),
             lags: Lags::default(),
+            completions: Completions::default(),
             in_flight: Budget::new(in_flight.bytes()),
             fetched: Budget::new(fetched.bytes()),
             subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),
@@ -178,6 +182,11 @@ impl Core {
     /// Whether the broker is stopping and client streams should end.
     pub fn is_stopping(&self) -> bool {
         *self.stopping.borrow()
+    }
+
+    /// The broker's wall-clock time.
+    pub fn now(&self) -> Timestamp {
+        self.env.node.clock.now()
     }
 
     /// The effective configuration.

@@ -12,7 +12,7 @@
 //! - Each **partition** is a Raft group, whose log is the record log. A write needs a majority, so
 //!   there is no in-sync replica set to manage.
 //! - Each **group coordinator** is a Raft group that holds consumer groups and their offsets. The
-//!   coordinator computes assignments, as in KIP-848.
+//!   coordinator computes assignments, as in KIP-848. It also coordinates transactions.
 //!
 //! # Requests
 //!
@@ -82,9 +82,10 @@ pub use api::fetch::{Fetched, READ_BYTES_MIN, Reader, Start};
 pub use api::groups::kafka as kafka_groups;
 pub use api::lookup::{Found, Lookup};
 pub use api::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef};
-pub use api::produce::{Ack, Appender};
+pub use api::produce::{Ack, Appender, InTransaction};
 pub use api::security::PasswordChange;
-pub use api::{PartitionRef, exhausted, invalid, size, time};
+pub use api::transactions::kafka::TransactionRef;
+pub use api::{PartitionRef, exhausted, invalid, isolation, size, time};
 pub use bootstrap::DataDir;
 pub use bootstrap::error::{RunError, StartError};
 pub use bootstrap::formation::FormationError;
@@ -92,6 +93,7 @@ pub use bootstrap::identity::{Identity, IdentityError};
 pub use cluster::log_names::WithTopicNames;
 pub use cluster::view::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
 pub use config::{Config, Settings};
+pub use coordinator::transactions::Enlistment;
 pub use environment::{Environment, LogFilter, software};
 pub use formats::{Format, formats};
 pub use limits::budget::{Budget, Reservation};

@@ -206,6 +206,7 @@ impl Session {
             Resource::Cluster => ErrorCode::ClusterAuthorizationFailed,
             Resource::Topic(_) => ErrorCode::TopicAuthorizationFailed,
             Resource::Group(_) => ErrorCode::GroupAuthorizationFailed,
+            Resource::TransactionalId(_) => ErrorCode::TransactionalIdAuthorizationFailed,
         };
         let (principal, client_id) = (&self.login.principal, &self.caller.client_id);
         debug!(principal, client_id, %action, "authorization denied");

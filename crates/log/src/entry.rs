@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tidelog_types::batch::Info;
+use tidelog_types::batch::{BatchKind, Info};
 use tidelog_types::{LogIndex, LogPosition, Offset, Term, Timestamp};
 
 use crate::envelope::Part;
@@ -11,7 +11,7 @@ use crate::log_tail::LogTail;
 use crate::segment::SegmentSlice;
 
 /// The type of an entry. These numbers are stored on disk. On disk, the number 4 marks an entry
-/// whose records were compacted. Numbers from 5 up are reserved for transactions and queues.
+/// whose records were compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Kind {
@@ -173,6 +173,16 @@ impl Body {
         match self {
             Self::Memory(parts) => Ok(parts.clone()),
             Self::Slice(slice) => slice.load(),
+        }
+    }
+
+    /// For a body of records, the part that each batch plays in a transaction. The result may be
+    /// empty if all batches are plain. Never blocks.
+    #[must_use]
+    pub fn batch_kinds(&self) -> SmallVec<[BatchKind; 1]> {
+        match self {
+            Self::Memory(parts) => parts.iter().map(|part| BatchKind::of(part)).collect(),
+            Self::Slice(slice) => slice.kinds.as_deref().cloned().unwrap_or_default(),
         }
     }
 

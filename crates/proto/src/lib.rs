@@ -34,6 +34,7 @@ pub mod framing;
 mod position;
 mod security;
 mod status;
+mod transaction;
 
 /// The generated code for the package `tidelog.v1`.
 #[allow(

@@ -78,6 +78,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::UnknownTopicId
         | ErrorCode::ResourceNotFound
+        | ErrorCode::TransactionalIdNotFound
         | ErrorCode::GroupIdNotFound => Code::NotFound,
         ErrorCode::LeaderNotAvailable
         | ErrorCode::NotLeader
@@ -92,10 +93,13 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::ClusterNotFormed
         | ErrorCode::ReassignmentInProgress
         | ErrorCode::ReplicaQuarantined
+        | ErrorCode::ConcurrentTransactions
+        | ErrorCode::UnstableOffsetCommit
         | ErrorCode::StorageError => Code::Unavailable,
         ErrorCode::RequestTimedOut => Code::DeadlineExceeded,
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed => Code::PermissionDenied,
         ErrorCode::Unauthenticated | ErrorCode::ReauthenticationRequired => Code::Unauthenticated,
         ErrorCode::TopicAlreadyExists | ErrorCode::DuplicateResource => Code::AlreadyExists,
@@ -107,6 +111,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::InvalidConfig
         | ErrorCode::InvalidGroupId
         | ErrorCode::InvalidSessionTimeout
+        | ErrorCode::InvalidTransactionTimeout
         | ErrorCode::InvalidCommitOffsetSize
         | ErrorCode::InvalidRegularExpression
         | ErrorCode::UnsupportedAssignor
@@ -131,6 +136,10 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::GroupSubscribedToTopic
         | ErrorCode::FeatureUpdateFailed
         | ErrorCode::SecurityDisabled
+        | ErrorCode::InvalidTxnState
+        | ErrorCode::InvalidProducerIdMapping
+        | ErrorCode::ProducerFenced
+        | ErrorCode::TransactionAbortable
         | ErrorCode::InconsistentClusterId => Code::FailedPrecondition,
         ErrorCode::UnsupportedCompression | ErrorCode::Unsupported => Code::Unimplemented,
         ErrorCode::ResourceExhausted

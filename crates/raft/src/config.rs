@@ -11,7 +11,7 @@ use openraft::impls::{self, leader_id_std};
 use openraft::{EntryPayload, Membership, OptionalSend, RaftTypeConfig, SnapshotPolicy};
 use smallvec::SmallVec;
 use tidelog_log as log;
-use tidelog_state::{group, metadata, partition};
+use tidelog_state::{group, metadata, partition, transaction};
 use tidelog_types::batch::Info;
 use tidelog_types::canary;
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term, Timestamp};
@@ -108,6 +108,8 @@ pub(crate) enum Outcome {
     Metadata(Result<metadata::Outcome, metadata::Rejection>),
     /// The result from a coordinator's state machine.
     Group(Result<group::Outcome, group::Rejection>),
+    /// The result of a transaction command on a coordinator.
+    Transaction(Result<transaction::Outcome, group::Rejection>),
 }
 
 impl fmt::Display for Outcome {

@@ -1,8 +1,10 @@
-//! The broker's handle to a local replica of a consumer group coordinator.
+//! The broker's handle to a local replica of a coordinator, which holds consumer groups and
+//! transactional ids.
 
 use std::sync::{Arc, RwLock};
 
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
+use tidelog_state::transaction;
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{GroupName, RaftGroupId};
 use tokio::sync::watch;
@@ -61,6 +63,26 @@ impl Coordinator {
         match commands::propose(&self.replica, &*self.clock, body).await? {
             Outcome::Group(result) => Ok(result?),
             other => unreachable!("unexpected outcome from a coordinator: {other}"),
+        }
+    }
+
+    /// Calls `read` with the locally applied transactional ids. Applying waits meanwhile.
+    pub fn transactions<T>(&self, read: impl FnOnce(&transaction::Table) -> T) -> T {
+        self.read(|machine| read(machine.transactions()))
+    }
+
+    /// Like [`Coordinator::propose`], for a transaction command.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn propose_transaction(
+        &self,
+        command: &transaction::Command,
+    ) -> Result<transaction::Outcome, CommandError> {
+        let body = command.encode().into();
+        match commands::propose(&self.replica, &*self.clock, body).await? {
+            Outcome::Transaction(result) => Ok(result?),
+            other => unreachable!("unexpected outcome of a transaction command: {other}"),
         }
     }
 

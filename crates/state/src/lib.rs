@@ -13,6 +13,8 @@
 //! | [`metadata`] | one per cluster | brokers, topics, configs, feature level | the KRaft controller |
 //! | [`group`] | one per coordinator | consumer groups and committed offsets | the group coordinator |
 //!
+//! The state machine of a coordinator also holds its [`transaction`]s.
+//!
 //! # The life of a command
 //!
 //! 1. A broker, called the proposer, builds a command. It looks up everything that the state
@@ -50,5 +52,6 @@ mod deprecated;
 pub mod group;
 pub mod metadata;
 pub mod partition;
+pub mod transaction;
 
 pub use codec::DecodeError;

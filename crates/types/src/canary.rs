@@ -71,11 +71,31 @@ pub enum Canary {
     /// A replica that acknowledged unsynced entries votes after a power loss, before it has caught
     /// up.
     PowerLossForgotten,
+    /// Read-committed consumers read past the first record of an open transaction.
+    OpenTransactionVisible,
+    /// A partition forgets that a transaction was aborted.
+    AbortForgotten,
+    /// A transaction completes before its last participant has the marker.
+    MarkerSkipped,
+    /// A new coordinator leader does not finish the transactions that its predecessor decided.
+    DecisionNotResumed,
+    /// A new producer of a transactional id gets the epoch of the previous one.
+    InitDoesNotFence,
+    /// A partition accepts a batch after the marker of the batch's transaction.
+    LateWriteAccepted,
+    /// A partition writes a repeated marker, which ends the producer's next transaction.
+    MarkerRepeated,
+    /// A consumer group commits the offsets of an aborted transaction.
+    AbortedOffsetsCommitted,
+    /// A transaction stays open after its timeout.
+    TransactionNeverExpires,
+    /// Compaction lets aborted records supersede committed ones.
+    AbortedKeysCompact,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 38] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -104,6 +124,16 @@ impl Canary {
         Self::RemovedWhileNeeded,
         Self::RemovedNotTold,
         Self::PowerLossForgotten,
+        Self::OpenTransactionVisible,
+        Self::AbortForgotten,
+        Self::MarkerSkipped,
+        Self::DecisionNotResumed,
+        Self::InitDoesNotFence,
+        Self::LateWriteAccepted,
+        Self::MarkerRepeated,
+        Self::AbortedOffsetsCommitted,
+        Self::TransactionNeverExpires,
+        Self::AbortedKeysCompact,
     ];
 
     /// Finds a bug by name, ignoring case.

@@ -195,6 +195,24 @@ error_codes! {
     Unauthenticated = 1005, "UNAUTHENTICATED", Invalid;
     /// The credential of an open call has expired or was revoked. A new call authenticates again.
     ReauthenticationRequired = 1006, "REAUTHENTICATION_REQUIRED", Retry;
+    /// The request does not fit the state of the producer's transaction.
+    InvalidTxnState = 48, "INVALID_TXN_STATE", Invalid;
+    /// The transactional id has expired, or belongs to another producer id.
+    InvalidProducerIdMapping = 49, "INVALID_PRODUCER_ID_MAPPING", Invalid;
+    /// The transaction timeout exceeds the broker's `transactions.timeout_max`.
+    InvalidTransactionTimeout = 50, "INVALID_TRANSACTION_TIMEOUT", Invalid;
+    /// The previous transaction of the transactional id has not finished ending.
+    ConcurrentTransactions = 51, "CONCURRENT_TRANSACTIONS", Retry;
+    /// The caller lacks a permission on the transactional id.
+    TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", Invalid;
+    /// An open transaction is about to change the committed offset.
+    UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT", Retry;
+    /// Another producer has taken over the transactional id.
+    ProducerFenced = 90, "PRODUCER_FENCED", Fatal;
+    /// The transactional id does not exist.
+    TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND", Invalid;
+    /// The transaction cannot commit. The producer must abort it, and can then begin another.
+    TransactionAbortable = 120, "TRANSACTION_ABORTABLE", Invalid;
 }
 
 impl fmt::Display for ErrorCode {

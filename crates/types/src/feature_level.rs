@@ -41,6 +41,9 @@ impl FeatureLevel {
     /// Brokers may acknowledge small writes once they are in the journal.
     pub const JOURNAL: Self = Self(10);
 
+    /// Producers may use transactions.
+    pub const TRANSACTIONS: Self = Self(11);
+
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {
@@ -69,7 +72,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 10] = [
+pub const FEATURES: [Feature; 11] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -119,6 +122,11 @@ pub const FEATURES: [Feature; 10] = [
         level: FeatureLevel::JOURNAL,
         name: "journal",
         allows: "one fsync for the small writes of many partitions",
+    },
+    Feature {
+        level: FeatureLevel::TRANSACTIONS,
+        name: "transactions",
+        allows: "atomic writes to several partitions and consumer groups",
     },
 ];
 

@@ -1,4 +1,4 @@
-//! Ids of consumer groups and of their members.
+//! The ids that clients choose: those of consumer groups, their members and transactional producers.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -70,6 +70,9 @@ group_texts! {
     /// The id that a static member keeps across restarts (Kafka's `group.instance.id`). It follows
     /// the same rules as [`GroupName`].
     InstanceId, "instance id";
+    /// The id that a transactional producer keeps across restarts (Kafka's `transactional.id`). It
+    /// follows the same rules as [`GroupName`].
+    TransactionalId, "transactional id";
 }
 
 /// Why a consumer group id, member id or instance id is invalid.

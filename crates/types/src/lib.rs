@@ -70,6 +70,7 @@ mod positions;
 #[cfg(tidelog_faults)]
 pub mod repeats;
 pub mod sync;
+pub mod transaction;
 pub mod user;
 
 #[allow(deprecated, reason = "re-exports a former name")]
@@ -77,7 +78,9 @@ pub use deprecated::GroupId;
 pub use durability::Durability;
 pub use error_code::{ErrorCode, Kind};
 pub use feature_level::{FEATURES, Feature, FeatureLevel, FeatureLevels};
-pub use group_name::{GROUP_ID_BYTES_MAX, GroupName, InstanceId, InvalidGroupText, MemberId};
+pub use group_name::{
+    GROUP_ID_BYTES_MAX, GroupName, InstanceId, InvalidGroupText, MemberId, TransactionalId,
+};
 pub use ids::{
     BrokerId, Incarnation, InvalidId, NodeId, PartitionId, ProducerEpoch, ProducerId, RaftGroupId,
     TopicId,

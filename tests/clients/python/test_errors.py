@@ -38,7 +38,10 @@ TOPIC = {"topic": "missing"}
 EARLIEST = {"bound": "OFFSET_BOUND_EARLIEST"}
 NO_GROUP_ID = Case({}, Code.INVALID_ARGUMENT, "INVALID_GROUP_ID")
 UNKNOWN_GROUP = Case({"group_id": "missing"}, Code.NOT_FOUND, "GROUP_ID_NOT_FOUND")
-# The request has no fields, so only the tests that cover all RPCs can make it fail.
+UNKNOWN_TRANSACTIONAL_ID = Case(
+    {"transactional_id": "missing"}, Code.NOT_FOUND, "TRANSACTIONAL_ID_NOT_FOUND"
+)
+# Every request is valid, so only the tests that cover all RPCs can make it fail.
 EMPTY_REQUEST = None
 
 
@@ -119,6 +122,22 @@ CASES = {
     "SecurityService.SetPassword": disabled({"name": "missing", "password": "a long password"}),
     "SecurityService.SetQuotas": disabled({"quotas": [{"key": "nonsense", "value": 1}]}),
     "SecurityService.WhoAmI": EMPTY_REQUEST,
+    "TransactionService.AbortOrphanedTransaction": unknown_topic(TOPIC),
+    "TransactionService.AbortTransaction": UNKNOWN_TRANSACTIONAL_ID,
+    "TransactionService.CommitTransactionOffsets": invalid({}),
+    "TransactionService.DescribeTransaction": UNKNOWN_TRANSACTIONAL_ID,
+    "TransactionService.EndTransaction": Case(
+        {"transactional_id": "missing", "producer": {"producer_id": 7}},
+        Code.FAILED_PRECONDITION,
+        "INVALID_PRODUCER_ID_MAPPING",
+    ),
+    "TransactionService.InitTransactions": Case(
+        {"transactional_id": "patient", "timeout_ms": 7_200_000},
+        Code.INVALID_ARGUMENT,
+        "INVALID_TRANSACTION_TIMEOUT",
+    ),
+    "TransactionService.ListOpenTransactions": unknown_topic(TOPIC),
+    "TransactionService.ListTransactions": EMPTY_REQUEST,
     "TopicAdminService.AlterTopicDefaults": Case(
         {"configs": [{"name": "nonsense", "value": "1"}]}, Code.INVALID_ARGUMENT, "INVALID_CONFIG"
     ),

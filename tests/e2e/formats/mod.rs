@@ -1,7 +1,8 @@
 //! Checks that data directories in every earlier format stay readable. Each directory next to this
 //! file holds one broker's `data`, the command output at the time (`answers.txt`), and the format
 //! versions (`formats.txt`). From folder 5 on, `kafka.txt` describes what Kafka clients stored. From
-//! folder 7 on, `security.txt` describes the users, tokens, ACLs and quotas.
+//! folder 7 on, `security.txt` describes the users, tokens, ACLs and quotas. From folder 8 on, the
+//! data has transactions.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
 //! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
@@ -9,6 +10,7 @@
 mod journal;
 mod kafka;
 mod security;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -38,8 +40,14 @@ const KEYS: usize = 4;
 
 /// The formats whose versions go into `formats.txt`. File headers are not enough, because snapshots
 /// are embedded in other files.
-const ON_DISK: [&str; 5] =
-    ["segment\t", "start point\t", "votes\t", "metadata snapshot\t", "group snapshot\t"];
+const ON_DISK: [&str; 6] = [
+    "segment\t",
+    "start point\t",
+    "votes\t",
+    "metadata snapshot\t",
+    "partition snapshot\t",
+    "group snapshot\t",
+];
 
 /// The codecs of the stored batches. A new codec needs a new folder, like a new format.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -69,6 +77,9 @@ async fn data_of_every_format_is_read() {
         if let Some(expected) = secured {
             assert_eq!(security::answers(&stage, &folder.join("secrets")), expected);
         }
+        if expected.contains(transactions::IN_LOG) {
+            transactions::check(&stage, &kafka_address).await;
+        }
 
         // The log must also accept writes, starting at the next offset.
         let records = expected.lines().filter(|line| line.contains("\"orders\"")).count();
@@ -86,7 +97,7 @@ async fn data_of_every_format_is_read() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_now_is_among_them() {
     // With one coordinator, one snapshot holds all groups.
-    let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"4KiB\"\n\
+    let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"8KiB\"\n\
                  [groups]\ncoordinators = 1\n";
     let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
     let kafka_address = kafka::enable(&mut stage, security::variables());
@@ -111,8 +122,8 @@ async fn what_is_written_now_is_among_them() {
         "a format has changed: UPDATE=1 adds a folder to {}",
         home().display()
     );
-    let is_log_only =
-        !in_snapshot(data, "", kafka::IN_LOG) && !in_snapshot(data, "", security::IN_LOG);
+    let names = [kafka::IN_LOG, security::IN_LOG, transactions::IN_LOG];
+    let is_log_only = !names.iter().any(|name| in_snapshot(data, "", name));
     assert!(is_log_only, "a snapshot has replaced the last log entries: run the test again");
     let folder = home().join((folders().len() + 1).to_string());
     copy(data, &folder.join("data"));
@@ -160,9 +171,11 @@ async fn write(stage: &Stage, kafka_address: &str, secrets: &Path) -> String {
     }
     compacted(stage).await;
     security::write(stage, secrets, security::IN_SNAPSHOT);
+    transactions::write(stage, kafka_address, transactions::IN_SNAPSHOT).await;
     kafka::write(stage, kafka_address, kafka::IN_SNAPSHOT).await;
     snapshots(stage).await;
     kafka::write(stage, kafka_address, kafka::IN_LOG).await;
+    transactions::write(stage, kafka_address, transactions::IN_LOG).await;
     security::write(stage, secrets, security::IN_LOG);
     answers(stage, true)
 }

@@ -427,6 +427,7 @@ fn fetch(
                     max_records: 1_000,
                     max_bytes: 0,
                     max_wait_ms: 1_000,
+                    isolation: 0,
                 };
                 let invoke = clock.now();
                 match client.fetch_records(request).await {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tidelog_core::{
-    Error, PartitionRef, READ_BYTES_MIN, Reader, Reservation, Session, Start, invalid, limits,
-    size, time,
+    Error, PartitionRef, READ_BYTES_MIN, Reader, Reservation, Session, Start, invalid, isolation,
+    limits, size, time,
 };
 use tidelog_proto::v1::fetch_request::Request as ClientRequest;
 use tidelog_proto::v1::fetch_until::Until;
@@ -78,6 +78,7 @@ impl Fetch {
         let mut start = Start::default();
         start.position = open.start.and_then(|start| start.spec);
         (start.previous_epoch, start.leader_epoch) = (open.start_epoch, open.leader_epoch);
+        start.isolation = isolation(open.isolation)?;
         let at = PartitionRef::new(&open.topic, open.partition, &open.topic_id);
         let mut reader = session.reader(at, start).await?;
         match open.until.and_then(|until| until.until) {

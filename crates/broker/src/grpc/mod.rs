@@ -27,6 +27,7 @@ use tidelog_proto::v1::log_service_server::LogServiceServer;
 use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
 use tidelog_proto::v1::security_service_server::SecurityServiceServer;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
+use tidelog_proto::v1::transaction_service_server::TransactionServiceServer;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
@@ -116,6 +117,7 @@ fn forwardable() -> Routes {
     Routes::from(streams)
         .add_service(limited!(LogServiceServer::new(Services)))
         .add_service(limited!(GroupServiceServer::new(Services)))
+        .add_service(limited!(TransactionServiceServer::new(Services)))
         .add_service(limited!(AdminServiceServer::new(Services)))
 }
 

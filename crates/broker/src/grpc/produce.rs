@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use futures_util::future::{BoxFuture, FutureExt, select};
 use futures_util::stream::{BoxStream, Stream, StreamExt};
-use tidelog_core::{Appender, Error, PartitionRef, Session, limits};
+use tidelog_core::{Appender, Error, InTransaction, PartitionRef, Session, limits};
 use tidelog_proto::v1::produce_response::Result as ProduceResult;
 use tidelog_proto::v1::{ProduceRequest, ProduceResponse};
 use tidelog_types::TOPIC_NAME_BYTES_MAX;
@@ -71,10 +71,18 @@ impl ProduceStream {
 
     /// Appends a batch, and queues its pending response behind the earlier ones of its partition.
     fn accept(&mut self, request: ProduceRequest) {
-        let ProduceRequest { correlation_id, topic, topic_id, partition, batch, timeout_ms } =
-            request;
+        let ProduceRequest {
+            correlation_id,
+            topic,
+            topic_id,
+            partition,
+            batch,
+            timeout_ms,
+            transactional_id,
+        } = request;
         let at = PartitionRef::new(&topic, partition, &topic_id);
-        let appended = self.appender.append(at, batch, timeout_ms);
+        let appended =
+            self.appender.append(at, batch, InTransaction::native(&transactional_id), timeout_ms);
         let response = appended.map(move |appended| {
             let result = Some(appended.map_or_else(ProduceResult::Error, ProduceResult::Appended));
             ProduceResponse { correlation_id, result }

@@ -12,6 +12,7 @@ use tidelog_proto::v1::metadata_service_server::MetadataService;
 use tidelog_proto::v1::security_service_server::SecurityService;
 use tidelog_proto::v1::subscribe_request::Request::Open;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminService;
+use tidelog_proto::v1::transaction_service_server::TransactionService;
 use tidelog_types::ErrorCode;
 use tokio::time::timeout;
 use tonic::{Extensions, Request, Response, Status, Streaming};
@@ -101,6 +102,19 @@ service! {
         check_acl(CheckAclRequest) -> CheckAclResponse;
         set_quotas(SetQuotasRequest) -> SetQuotasResponse;
         list_quotas(ListQuotasRequest) -> ListQuotasResponse;
+    }
+}
+
+service! {
+    TransactionService {
+        init_transactions(InitTransactionsRequest) -> InitTransactionsResponse;
+        commit_transaction_offsets(CommitTransactionOffsetsRequest) -> CommitTransactionOffsetsResponse;
+        end_transaction(EndTransactionRequest) -> EndTransactionResponse;
+        describe_transaction(DescribeTransactionRequest) -> DescribeTransactionResponse;
+        list_transactions(ListTransactionsRequest) -> ListTransactionsResponse;
+        abort_transaction(AbortTransactionRequest) -> AbortTransactionResponse;
+        list_open_transactions(ListOpenTransactionsRequest) -> ListOpenTransactionsResponse;
+        abort_orphaned_transaction(AbortOrphanedTransactionRequest) -> AbortOrphanedTransactionResponse;
     }
 }
 

@@ -5,7 +5,7 @@ use tidelog_kafka::{Request, encode_response};
 
 use super::connection::Response;
 use super::receive::Closed;
-use super::{Context, admin, fetch, groups, metadata, offsets, produce};
+use super::{Context, admin, fetch, groups, metadata, offsets, produce, transactions};
 
 /// Returns the future that serves `request`. Nothing happens until it is polled.
 pub(super) fn handle(
@@ -63,6 +63,14 @@ pub(super) fn handle(
         DeleteGroups => groups::delete_groups,
         ConsumerGroupHeartbeat => groups::consumer_group_heartbeat,
         ConsumerGroupDescribe => groups::consumer_group_describe,
+
+        AddOffsetsToTxn => transactions::add_offsets_to_txn,
+        AddPartitionsToTxn => transactions::add_partitions_to_txn,
+        EndTxn => transactions::end_txn,
+        TxnOffsetCommit => transactions::txn_offset_commit,
+        DescribeProducers => transactions::describe_producers,
+        DescribeTransactions => transactions::describe_transactions,
+        ListTransactions => transactions::list_transactions,
 
         CreateTopics => admin::create_topics,
         DeleteTopics => admin::delete_topics,

@@ -38,6 +38,19 @@ pub(super) fn partition_code(error: &Error) -> i16 {
     }
 }
 
+/// Converts the error of a produced batch to a code that this `version` of `Produce` knows.
+pub(super) fn produce_code(error: &Error, version: i16) -> i16 {
+    match partition_code(error) {
+        // The transaction's coordinator is unavailable or busy. As in Kafka, send a code that every
+        // producer retries.
+        code::COORDINATOR_NOT_AVAILABLE | code::NOT_COORDINATOR | code::CONCURRENT_TRANSACTIONS => {
+            code::NOT_ENOUGH_REPLICAS
+        }
+        code::TRANSACTION_ABORTABLE if version < 12 => code::INVALID_PRODUCER_EPOCH,
+        code => code,
+    }
+}
+
 /// Converts the error of a read or an offset lookup to a Kafka error code. Every transient error
 /// becomes a code that makes the client refresh its metadata and retry.
 pub(super) fn read_code(error: &Error) -> i16 {

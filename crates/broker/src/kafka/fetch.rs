@@ -1,23 +1,24 @@
 //! `Fetch`: a long poll over many partitions.
 //!
 //! There are no fetch sessions (KIP-227), so every request names all its partitions. The broker
-//! opens a reader on each partition, and reads again whenever one of them changes. Tidelog has no
-//! transactions, so the last stable offset is the high watermark and both isolation levels return
-//! the same records.
+//! opens a reader on each partition, and reads again whenever one of them changes.
 
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, select_all};
 use tidelog_core::{Error, Reader, Reservation, limits};
-use tidelog_kafka::messages::fetch::{FetchTopic, FetchableTopicResponse, PartitionData};
+use tidelog_kafka::messages::fetch::{
+    AbortedTransaction, FetchTopic, FetchableTopicResponse, PartitionData,
+};
 use tidelog_kafka::messages::{FetchRequest, FetchResponse};
 use tidelog_kafka::{Records, code};
 use tidelog_types::batch::SharedBatch;
+use tidelog_types::transaction::{AbortedSet, Isolation};
 use tidelog_types::user::QuotaKey;
 use tokio::time::Instant;
 
 use super::redirect::Redirects;
-use super::topic::{Topic, leader_epoch};
+use super::topic::{Topic, isolation, leader_epoch};
 use super::{Context, errors};
 
 /// One partition of a fetch request, with the batches read from it so far.
@@ -25,6 +26,7 @@ struct Slot {
     index: i32,
     reader: Result<Reader, Error>,
     batches: Vec<SharedBatch>,
+    aborted: AbortedSet,
     /// How many more bytes may be read before reaching the request's `partition_max_bytes`.
     bytes_left: usize,
 }
@@ -50,7 +52,7 @@ pub(super) async fn fetch(
     }
     let wait = Duration::from_millis(size(request.max_wait_ms) as u64);
     let deadline = Instant::now() + wait.min(limits::FETCH_WAIT_MAX);
-    let slots = open(cx, &request.topics).await;
+    let slots = open(cx, &request.topics, isolation(request.isolation_level)).await;
     let bytes_max = size(request.max_bytes).min(limits::KAFKA_FETCH_BYTES_MAX);
     let mut poll = Poll { slots, memory: Vec::new(), bytes: 0, bytes_max };
     loop {
@@ -67,14 +69,16 @@ fn size(value: i32) -> usize {
     usize::try_from(value).unwrap_or(0)
 }
 
-async fn open(cx: &Context, topics: &[FetchTopic]) -> Vec<Slot> {
+async fn open(cx: &Context, topics: &[FetchTopic], isolation: Isolation) -> Vec<Slot> {
     let mut slots = Vec::with_capacity(topics.iter().map(|topic| topic.partitions.len()).sum());
     for requested in topics {
         let topic = Topic::resolve(&cx.session, cx.version, &requested.topic, requested.topic_id);
         for partition in &requested.partitions {
             let epoch = leader_epoch(partition.current_leader_epoch);
             let reader = match topic.partition(partition.partition) {
-                Ok(at) => cx.session.polling_reader(at, partition.fetch_offset, epoch).await,
+                Ok(at) => {
+                    cx.session.polling_reader(at, partition.fetch_offset, epoch, isolation).await
+                }
                 Err(error) => Err(error),
             };
             let bytes_left = size(partition.partition_max_bytes);
@@ -82,6 +86,7 @@ async fn open(cx: &Context, topics: &[FetchTopic]) -> Vec<Slot> {
                 index: partition.partition,
                 reader,
                 batches: Vec::new(),
+                aborted: AbortedSet::default(),
                 bytes_left,
             });
         }
@@ -119,6 +124,7 @@ impl Poll {
                     (fetched.bytes(), fetched.batches.iter().map(SharedBatch::size).max());
                 self.bytes += bytes;
                 slot.bytes_left = slot.bytes_left.saturating_sub(bytes);
+                fetched.aborted.iter().for_each(|it| slot.aborted.insert(it));
                 slot.batches.extend(fetched.batches);
                 self.memory.push(fetched.memory);
                 // Stop reading if the space left in the response is smaller than the largest batch
@@ -190,12 +196,20 @@ fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> Partit
             };
         }
     };
-    let retained = reader.retained();
+    let aborted = slot.aborted.iter();
+    let aborted = aborted.map(|it| AbortedTransaction {
+        producer_id: it.producer.0,
+        first_offset: it.first.to_wire(),
+    });
+    let mut aborted: Vec<_> = aborted.collect();
+    // Some clients expect this order.
+    aborted.sort_by_key(|it| it.first_offset);
     PartitionData {
         partition_index: slot.index,
-        high_watermark: retained.end.to_wire(),
-        last_stable_offset: retained.end.to_wire(),
-        log_start_offset: retained.start.to_wire(),
+        high_watermark: reader.high_watermark().to_wire(),
+        last_stable_offset: reader.last_stable_offset().to_wire(),
+        log_start_offset: reader.retained().start.to_wire(),
+        aborted_transactions: Some(aborted),
         records: records(slot.batches),
         ..Default::default()
     }

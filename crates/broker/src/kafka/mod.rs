@@ -15,7 +15,7 @@
 //! - Responses are sent in request order.
 //! - Produce requests overlap, but their batches enter the log in request order. Any other request
 //!   waits for the earlier responses and runs alone.
-//! - Produce, fetch and group requests are never forwarded. The client is redirected instead.
+//! - Produce, fetch, group and transaction requests are never forwarded. The client is redirected instead.
 //! - While the memory budget is exhausted, the broker stops reading from the connection, because
 //!   Kafka has no error code that asks a client to slow down.
 //! - A request that cannot be decoded closes its connection, as in Kafka.
@@ -35,6 +35,7 @@ mod receive;
 mod redirect;
 mod sasl;
 mod topic;
+mod transactions;
 mod versions;
 
 use std::sync::Arc;

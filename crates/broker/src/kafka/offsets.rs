@@ -13,9 +13,10 @@ use tidelog_kafka::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{Term, Timestamp};
 
-use super::topic::{leader_epoch, partition};
+use super::topic::{isolation, leader_epoch, partition};
 use super::{Context, errors};
 
 /// How many of a request's offset lookups run concurrently. Each lookup waits for a response from a
@@ -28,9 +29,10 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 
 pub(super) async fn list_offsets(cx: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
-    let mut lookups = Vec::new();
+    let (mut lookups, isolation) = (Vec::new(), isolation(request.isolation_level));
     for topic in &request.topics {
-        lookups.extend(topic.partitions.iter().map(|it| list_offset(cx, &topic.name, it)));
+        lookups
+            .extend(topic.partitions.iter().map(|it| list_offset(cx, &topic.name, it, isolation)));
     }
     let mut results = run(lookups).await;
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
@@ -44,6 +46,7 @@ async fn list_offset(
     cx: &Context,
     topic: &str,
     requested: &ListOffsetsPartition,
+    isolation: Isolation,
 ) -> ListOffsetsPartitionResponse {
     let none = ListOffsetsPartitionResponse {
         partition_index: requested.partition_index,
@@ -56,9 +59,8 @@ async fn list_offset(
         time @ 0.. => Lookup::Time(Timestamp(time)),
         _ => return ListOffsetsPartitionResponse { error_code: code::UNSUPPORTED_VERSION, ..none },
     };
-    match look_up(cx, topic, requested.partition_index, requested.current_leader_epoch, lookup)
-        .await
-    {
+    let (index, epoch) = (requested.partition_index, requested.current_leader_epoch);
+    match look_up(cx, topic, index, epoch, lookup, isolation).await {
         Ok(Some(found)) => ListOffsetsPartitionResponse {
             timestamp: found.timestamp.map_or(-1, |time| time.0),
             offset: found.offset.to_wire(),
@@ -94,7 +96,10 @@ async fn epoch_end(
     let OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch } = *requested;
     let none = EpochEndOffset { partition, ..Default::default() };
     let Ok(epoch) = u64::try_from(leader_epoch) else { return none };
-    match look_up(cx, topic, partition, current_leader_epoch, Lookup::EpochEnd(Term(epoch))).await {
+    let lookup = Lookup::EpochEnd(Term(epoch));
+    match look_up(cx, topic, partition, current_leader_epoch, lookup, Isolation::ReadUncommitted)
+        .await
+    {
         Ok(Some(found)) => {
             EpochEndOffset { leader_epoch, end_offset: found.offset.to_wire(), ..none }
         }
@@ -109,9 +114,10 @@ async fn look_up(
     index: i32,
     current_epoch: i32,
     lookup: Lookup,
+    isolation: Isolation,
 ) -> Result<Option<Found>, i16> {
     let found = match partition(topic, index, "") {
-        Ok(at) => cx.session.look_up(at, leader_epoch(current_epoch), lookup).await,
+        Ok(at) => cx.session.look_up(at, leader_epoch(current_epoch), lookup, isolation).await,
         Err(error) => Err(error),
     };
     found.map_err(|error| errors::read_code(&error))

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
-use tidelog_core::{Ack, Appender, Error, Session, limits};
+use tidelog_core::{Ack, Appender, Error, InTransaction, Session, limits};
 use tidelog_kafka::messages::produce::{
     PartitionProduceResponse, TopicProduceData, TopicProduceResponse,
 };
 use tidelog_kafka::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
 };
-use tidelog_kafka::{Uuid, code, encode_response};
+use tidelog_kafka::{ApiKey, Uuid, code, encode_response};
 use tidelog_proto::v1::InitProducerRequest;
 use tidelog_types::ErrorCode;
 use tidelog_types::batch::Info;
@@ -26,7 +26,7 @@ use super::connection::Response;
 use super::receive::Closed;
 use super::redirect::Redirects;
 use super::topic::Topic;
-use super::{Context, errors};
+use super::{Context, errors, transactions};
 
 /// The lower bound for a produce request's timeout. Some clients send a timeout of 0 with `acks=0`
 /// or `acks=1`, because Kafka ignores the timeout in those modes.
@@ -86,8 +86,12 @@ impl Producer {
         // Wait only once, so that a request is served whole.
         let quota = self.appender.wait_for_quota(deadline).await;
         let mut topics = Vec::with_capacity(request.topic_data.len());
+        let enlistment = transactions::enlistment(ApiKey::Produce, cx.version);
+        // Some clients send an empty transactional id instead of none.
+        let transactional_id = request.transactional_id.as_deref().filter(|id| !id.is_empty());
+        let transaction = transactional_id.map(|id| InTransaction::new(id, enlistment));
         for data in request.topic_data {
-            topics.push(self.queue(&cx, data, frame_bytes, &quota, deadline).await);
+            topics.push(self.queue(&cx, data, transaction, frame_bytes, &quota, deadline).await);
         }
         let retrying = Arc::clone(&self.retrying);
         async move {
@@ -109,6 +113,7 @@ impl Producer {
         &mut self,
         cx: &Context,
         data: TopicProduceData,
+        transaction: Option<InTransaction<'_>>,
         frame_bytes: usize,
         quota: &Result<(), Error>,
         deadline: Instant,
@@ -120,7 +125,7 @@ impl Producer {
             let info = Info::read(&batch).ok().filter(Info::has_producer);
             let sequence = info.map(|info| (info.producer_id.0, info.base_sequence));
             let ack = match quota.clone().and_then(|()| topic.partition(partition.index)) {
-                Ok(at) => self.appender.append_when_ready(at, batch, deadline).await,
+                Ok(at) => self.appender.append_when_ready(at, batch, transaction, deadline).await,
                 Err(error) => ready(Err(error)).boxed(),
             };
             batches.push(QueuedBatch { index: partition.index, sequence, ack });
@@ -151,7 +156,7 @@ async fn respond(
         for QueuedBatch { index, sequence, ack } in batches {
             let mut response = match ack.await {
                 Ok(ack) => acked(index, &ack),
-                Err(error) => failed(index, &error, &mut redirects),
+                Err(error) => failed(index, &error, cx.version, &mut redirects),
             };
             response.error_code = errors::unless_outdated(&cx.core, response.error_code);
             if let Some((producer_id, sequence)) = sequence {
@@ -214,9 +219,14 @@ fn acked(index: i32, ack: &Ack) -> PartitionProduceResponse {
     }
 }
 
-fn failed(index: i32, error: &Error, redirects: &mut Redirects) -> PartitionProduceResponse {
+fn failed(
+    index: i32,
+    error: &Error,
+    version: i16,
+    redirects: &mut Redirects,
+) -> PartitionProduceResponse {
     let current_leader = redirects.leader(error);
-    let error_code = errors::partition_code(error);
+    let error_code = errors::produce_code(error, version);
     // A denial names the topic, and a request by topic id must not learn that name.
     let is_denied = error_code == code::TOPIC_AUTHORIZATION_FAILED;
     let message = if is_denied { "not authorized to write to the topic" } else { &error.message };
@@ -259,8 +269,8 @@ pub(super) async fn init_producer_id(
         producer_epoch: -1,
         ..Default::default()
     };
-    if request.transactional_id.is_some() {
-        return failed(code::UNSUPPORTED_VERSION);
+    if let Some(id) = &request.transactional_id {
+        return transactions::init_transactions(cx, id, &request).await;
     }
     match cx.session.init_producer(InitProducerRequest::default()).await.map(|it| it.identity) {
         Ok(Some(identity)) => InitProducerIdResponse {

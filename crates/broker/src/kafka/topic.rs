@@ -2,6 +2,7 @@
 
 use tidelog_core::{Error, PartitionRef, Session};
 use tidelog_kafka::Uuid;
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, TopicId};
 
 /// The first version of both `Produce` and `Fetch` that names topics by id.
@@ -54,4 +55,9 @@ pub(super) fn partition<'a>(
 /// Converts a leader epoch from a request. A negative epoch means that the client doesn't know it.
 pub(super) fn leader_epoch(epoch: i32) -> Option<i32> {
     (epoch >= 0).then_some(epoch)
+}
+
+/// Converts a request's `isolation_level`.
+pub(super) const fn isolation(level: i8) -> Isolation {
+    if level == 0 { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
 }

@@ -1,12 +1,27 @@
 //! `ApiVersions`: the first request of every client.
 
 use tidelog_kafka::messages::ApiVersionsResponse;
-use tidelog_kafka::messages::api_versions::ApiVersion;
+use tidelog_kafka::messages::api_versions::{ApiVersion, FinalizedFeature, SupportedFeature};
 use tidelog_kafka::{ApiKey, code};
 
+/// Makes clients that know it use the transaction protocol V2 (KIP-890).
+const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
+
 pub(super) fn supported() -> ApiVersionsResponse {
+    let (name, level) = TRANSACTION_VERSION;
     ApiVersionsResponse {
         api_keys: ApiKey::ALL.iter().map(describe).collect(),
+        supported_features: vec![SupportedFeature {
+            name: name.to_owned(),
+            min_version: 1,
+            max_version: level,
+        }],
+        finalized_features_epoch: 1,
+        finalized_features: vec![FinalizedFeature {
+            name: name.to_owned(),
+            max_version_level: level,
+            min_version_level: level,
+        }],
         ..Default::default()
     }
 }

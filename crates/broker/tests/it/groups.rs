@@ -136,6 +136,7 @@ impl Cluster {
             records: (0..records).map(record).collect(),
             timeout_ms: 0,
             sequence: None,
+            transactional_id: String::new(),
         };
         self.log(by).await.produce_records(request).await.unwrap();
     }

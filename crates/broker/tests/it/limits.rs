@@ -50,7 +50,8 @@ async fn requests_beyond_a_limit_get_a_typed_error_and_harm_nobody() {
     answers.push(("topics listed", metadata.list_topics(request).await.unwrap_err()));
     let spec = Some(OffsetBound::Latest.into());
     let item = ListOffsetsItem { topic: topic(), partition: 0, spec };
-    let request = ListOffsetsRequest { items: vec![item; 10_001], unconfirmed: false };
+    let request =
+        ListOffsetsRequest { items: vec![item; 10_001], unconfirmed: false, isolation: 0 };
     answers.push(("offsets listed", log.list_offsets(request).await.unwrap_err()));
     let records = |count| ProduceRecordsRequest {
         topic: topic(),
@@ -58,6 +59,7 @@ async fn requests_beyond_a_limit_get_a_typed_error_and_harm_nobody() {
         records: vec![Record { value: Some(Bytes::from_static(b"x")), ..Record::default() }; count],
         timeout_ms: 0,
         sequence: None,
+        transactional_id: String::new(),
     };
     answers.push(("no records", log.produce_records(records(0)).await.unwrap_err()));
     answers.push(("records", log.produce_records(records(10_001)).await.unwrap_err()));

@@ -242,6 +242,7 @@ async fn structured_records_go_in_and_out_through_any_broker() {
             ],
             timeout_ms: 0,
             sequence: None,
+            transactional_id: String::new(),
         };
         let answer = cluster.log(by).await.produce_records(request).await.unwrap().into_inner();
         let offset = |n: usize| match answer.results[n].result.as_ref().unwrap() {
@@ -300,7 +301,7 @@ async fn offsets_are_listed_by_bound_and_by_time() {
     let answer = cluster
         .log(1)
         .await
-        .list_offsets(ListOffsetsRequest { items, unconfirmed: false })
+        .list_offsets(ListOffsetsRequest { items, unconfirmed: false, isolation: 0 })
         .await
         .unwrap();
     let mut found: Vec<_> = answer

@@ -55,6 +55,7 @@ impl Produce {
             batch,
             timeout_ms: 10_000,
             topic_id: String::new(),
+            transactional_id: String::new(),
         };
         self.requests.send(request).await.unwrap();
         self.next

@@ -14,7 +14,14 @@ use crate::records::read_all;
 
 fn request(records: Vec<Record>, sequence: Option<ProducerSequence>) -> ProduceRecordsRequest {
     let topic = "orders".to_owned();
-    ProduceRecordsRequest { topic, partition: Some(0), records, timeout_ms: 0, sequence }
+    ProduceRecordsRequest {
+        topic,
+        partition: Some(0),
+        records,
+        timeout_ms: 0,
+        sequence,
+        transactional_id: String::new(),
+    }
 }
 
 /// The offsets of the records, or the first error code.

@@ -89,6 +89,7 @@ fn opening(group: &str, credit: u32, topics: &[&str]) -> SubscribeOpen {
         subscription: Some(Subscription { topics, ..Subscription::default() }),
         start: Some(OffsetSpec { spec: Some(Spec::Bound(OffsetBound::Earliest.into())) }),
         credit_records: credit,
+        isolation: 0,
     }
 }
 
@@ -100,6 +101,7 @@ async fn produce(cluster: &Cluster, partition: u32, records: usize) {
         records: (0..records).map(record).collect(),
         timeout_ms: 0,
         sequence: None,
+        transactional_id: String::new(),
     };
     cluster.log(1).await.produce_records(request).await.unwrap();
 }
@@ -171,6 +173,7 @@ async fn a_subscription_that_makes_no_sense_is_refused() {
         }),
         start,
         credit_records: 1,
+        isolation: 0,
     };
     let earliest = Some(OffsetSpec { spec: Some(Spec::Bound(OffsetBound::Earliest.into())) });
     let cases = [
@@ -201,6 +204,7 @@ async fn records_are_read_for_credit_only_and_sent_in_pieces_that_any_client_tak
             records: vec![record],
             timeout_ms: 0,
             sequence: None,
+            transactional_id: String::new(),
         };
         cluster.log(1).await.produce_records(request).await.unwrap();
     }

@@ -89,6 +89,7 @@ fn one_record(partition: u32) -> ProduceRecordsRequest {
         records: vec![Record { value, ..Record::default() }],
         timeout_ms: TIMEOUT_MS,
         sequence: None,
+        transactional_id: String::new(),
     }
 }
 
@@ -104,6 +105,7 @@ async fn produce_stream_is_not_read_while_too_many_of_its_batches_are_unanswered
         batch: batch.clone(),
         timeout_ms: TIMEOUT_MS,
         topic_id: String::new(),
+        transactional_id: String::new(),
     };
     let mut produce = Produce::open(cluster.log(1).await).await;
     valve.hold();

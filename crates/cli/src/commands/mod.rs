@@ -19,5 +19,6 @@ pub(crate) mod server;
 pub(crate) mod tail;
 pub(crate) mod token;
 pub(crate) mod topic;
+pub(crate) mod transaction;
 pub(crate) mod user;
 pub(crate) mod version;

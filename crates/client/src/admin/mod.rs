@@ -25,6 +25,7 @@ mod tls;
 mod topic_admin;
 mod topic_description;
 mod topics;
+mod transactions;
 mod trim;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{TopicName, TopicPartition};
 use tokio::time::{Instant, sleep};
 use tonic::{Response, Status};
@@ -56,6 +58,9 @@ pub use tls::ListenerTls;
 pub use topic_description::{
     ConfigEntry, ConfigSource, CreatedTopic, LeaderInfo, NewTopic, PartitionDescription,
     TopicDescription, TopicSummary,
+};
+pub use transactions::{
+    OpenTransaction, TransactionDescription, TransactionState, TransactionSummary,
 };
 
 #[expect(deprecated, reason = "re-exports the former names")]
@@ -86,6 +91,7 @@ type ResponseFuture<R> = BoxFuture<'static, Result<Response<R>, Status>>;
 #[derive(Clone)]
 pub struct Admin {
     cluster: Arc<Cluster>,
+    isolation: Isolation,
 }
 
 /// The most topics or partitions that a broker accepts in one request.
@@ -93,7 +99,13 @@ const ITEMS_MAX: usize = 1_000;
 
 impl Admin {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster }
+        Self { cluster, isolation: Isolation::default() }
+    }
+
+    /// Sets whether offset lookups stop at open transactions, as they do by default.
+    #[must_use]
+    pub fn isolation(self, isolation: Isolation) -> Self {
+        Self { isolation, ..self }
     }
 
     /// Waits up to `within` for every partition of `topic` to have a leader.

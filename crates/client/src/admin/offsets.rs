@@ -20,7 +20,7 @@ use crate::error::BrokerError;
 pub enum OffsetAt {
     /// The log start offset.
     Earliest,
-    /// The high watermark: the offset after the last committed record.
+    /// The high watermark, or the first record of an open transaction, see [`Admin::isolation`].
     Latest,
     /// The first record with this timestamp or a later one, or the high watermark if there is none.
     Timestamp(Timestamp),
@@ -38,6 +38,9 @@ pub struct ListedOffset {
     /// [`OffsetAt::Offset`] lookup, the time when the leader appended the record. `None` if there
     /// is no record at the offset.
     pub timestamp: Option<Timestamp>,
+    /// The same as `offset`, but before any transaction markers and aborted records at the end of the
+    /// log. A consumer that has reached it has no lag.
+    pub(super) records_end: Offset,
 }
 
 impl Admin {
@@ -68,7 +71,9 @@ impl Admin {
                     OffsetAt::Offset(offset) => offset.into(),
                 }),
             });
-            let request = v1::ListOffsetsRequest { items: items.collect(), unconfirmed: false };
+            let isolation = v1::Isolation::from(self.isolation).into();
+            let request =
+                v1::ListOffsetsRequest { items: items.collect(), unconfirmed: false, isolation };
             let call = async move {
                 let client = LogServiceClient::new(channel);
                 let mut client = client.max_decoding_message_size(RESPONSE_BYTES_MAX);
@@ -80,6 +85,7 @@ impl Admin {
         let read = |address: &str, result| match result {
             Some(Listed::Found(found)) => Ok(ListedOffset {
                 offset: offset(address, found.offset)?,
+                records_end: offset(address, found.records_end.unwrap_or(found.offset))?,
                 timestamp: (found.time_ms >= 0).then_some(Timestamp(found.time_ms)),
             }),
             Some(Listed::Error(error)) => Err(BrokerError::new(address, error).into()),

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{InstanceId, TopicName};
 use tokio::sync::{mpsc, oneshot};
 
@@ -178,6 +179,12 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Sets which records of transactions are read. The default is [`Isolation::ReadCommitted`].
+    pub fn isolation(mut self, isolation: Isolation) -> Self {
+        self.config.fetch.isolation = isolation;
+        self
+    }
+
     /// Sets how long a partition or the coordinator can be unavailable before the consumer reports
     /// an error. It keeps retrying afterwards. The default is 60 s.
     pub fn unavailable_timeout(mut self, within: Duration) -> Self {
@@ -200,7 +207,8 @@ impl ConsumerBuilder {
     /// Sets an option by its Kafka name: `group.id`, `group.instance.id`, `session.timeout.ms`,
     /// `rebalance.timeout.ms`, `enable.auto.commit`, `auto.commit.interval.ms`, `auto.offset.reset`
     /// (`earliest`, `latest`, `none`), `max.poll.interval.ms` (the processing deadline),
-    /// `fetch.max.bytes` (the buffer), `fetch.min.bytes`. The order of different keys does not
+    /// `fetch.max.bytes` (the buffer), `fetch.min.bytes`, `isolation.level`.
+    /// The order of different keys does not
     /// matter. [`ConsumerBuilder::build`] reports an unknown key or an invalid value.
     pub fn set(mut self, key: &str, value: &str) -> Self {
         if key == "group.instance.id" {
@@ -232,6 +240,15 @@ impl ConsumerBuilder {
             }
             ("max.poll.interval.ms", _) => config.processing_deadline = Some(millis(key, value)?),
             ("fetch.max.bytes", _) => config.buffer_bytes = size(key, value)?,
+            ("isolation.level", "read_committed") => {
+                config.fetch.isolation = Isolation::ReadCommitted
+            }
+            ("isolation.level", "read_uncommitted") => {
+                config.fetch.isolation = Isolation::ReadUncommitted
+            }
+            ("isolation.level", _) => {
+                return Err(invalid(key, value, "must be read_committed or read_uncommitted"));
+            }
             ("fetch.min.bytes", _) => {
                 config.fetch.min_bytes = number(key, value)?.min(1 << 20) as u32;
             }

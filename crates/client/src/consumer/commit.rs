@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_proto::v1::CommitTransactionOffsetsRequest;
 use tidelog_types::{ErrorCode, TopicPartition};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -64,6 +65,16 @@ impl Core {
     /// Commits offsets of owned partitions, and retries retriable failures for up to `within`.
     pub(super) async fn commit(
         &self,
+        commits: Vec<Commit>,
+        within: Duration,
+    ) -> Result<(), CommitError> {
+        self.commit_in(None, commits, within).await
+    }
+
+    /// Like [`Core::commit`]. With a `transaction`, the offsets take effect only if it commits.
+    pub(super) async fn commit_in(
+        &self,
+        transaction: Option<&CommitTransactionOffsetsRequest>,
         mut commits: Vec<Commit>,
         within: Duration,
     ) -> Result<(), CommitError> {
@@ -83,7 +94,7 @@ impl Core {
             });
             let Some(member) = member.filter(|_| !commits.is_empty()) else { return outcome };
             let left = deadline.saturating_duration_since(Instant::now());
-            let tried = self.try_commit(&member, commits, left, &mut outcome).await;
+            let tried = self.try_commit(transaction, &member, commits, left, &mut outcome).await;
             let Some(commit) = tried.again.first() else { return outcome };
             let in_time = if !tried.stale {
                 let throttle = tried.last.as_ref().map(Error::retry_after).unwrap_or_default();
@@ -113,6 +124,7 @@ impl Core {
 
     async fn try_commit(
         &self,
+        transaction: Option<&CommitTransactionOffsetsRequest>,
         member: &Member,
         commits: Vec<Commit>,
         within: Duration,
@@ -122,13 +134,15 @@ impl Core {
             commit.offset.to_proto(&commit.cursor.partition, &commit.cursor.topic_id)
         });
         let identity = Some((member.id.clone(), member.epoch));
-        let results = match self.calls.commit(identity, offsets.collect(), within).await {
-            Ok(results) => results,
-            Err(error) => commits.iter().map(|_| Err(error.clone())).collect(),
-        };
+        let results =
+            match self.calls.commit_in(transaction, identity, offsets.collect(), within).await {
+                Ok(results) => results,
+                Err(error) => commits.iter().map(|_| Err(error.clone())).collect(),
+            };
         let mut left = Remaining { again: Vec::new(), stale: false, last: None };
         for (mut commit, result) in commits.into_iter().zip(results) {
             let error = match result {
+                Ok(_) if transaction.is_some() => continue,
                 Ok(committed) => {
                     commit.cursor.set_committed(committed.position());
                     continue;

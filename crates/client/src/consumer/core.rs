@@ -17,7 +17,7 @@ use super::{ConsumeError, RebalanceListener};
 use crate::cluster::Cluster;
 use crate::fetch::{Credit, FetchPosition, Fetcher, Source};
 use crate::group::GroupClient;
-use crate::{Error, Position};
+use crate::{Admin, Error, Position};
 
 /// The state shared by a consumer and its background tasks. Only the task that manages the group
 /// membership adds and removes owned partitions.
@@ -109,6 +109,11 @@ impl Core {
         }
     }
 
+    /// An admin client that looks up offsets with the consumer's isolation level.
+    pub(super) fn admin(&self) -> Admin {
+        Admin::new(Arc::clone(&self.cluster)).isolation(self.config.fetch.isolation)
+    }
+
     pub(super) fn member(&self) -> Option<Member> {
         self.state.locked().member.clone()
     }
@@ -190,6 +195,30 @@ impl Core {
             cursor.end();
         }
         self.credit.divide(self.config.buffer_bytes, state.owned.len());
+    }
+
+    /// Passes on a transaction's commit through `old`, in case the consumer has released that cursor
+    /// meanwhile. If the coordinator then cancels the revocation, it hands the partition back with
+    /// the offset from before the transaction, and the records would be processed twice.
+    pub(super) fn carry_over_commit(self: &Arc<Self>, old: &Arc<Cursor>) {
+        let Some(committed) = old.committed() else { return };
+        let mut state = self.state.locked();
+        let current = state.owned.get(&old.partition).cloned();
+        if current.is_none() {
+            state.released.insert(old.partition.clone(), (old.granted_epoch, committed));
+        }
+        drop(state);
+        let is_behind = |it: &Arc<Cursor>| {
+            it.granted_epoch == old.granted_epoch && it.committed() < Some(committed)
+        };
+        if let Some(current) = current.filter(is_behind) {
+            current.set_committed(committed);
+            match self.restart(&current) {
+                Ok(restarted) => self.begin(&restarted, committed),
+                // The partition is being revoked again. Keep its repeated records from committing.
+                Err(_) => current.end(),
+            }
+        }
     }
 
     /// Forgets the member id and gives up all owned partitions without committing their offsets.

@@ -224,6 +224,19 @@ impl Cursor {
         self.state.locked().uncommitted()
     }
 
+    /// Returns the first delivered record that would be unprocessed after marking `offsets`, or the
+    /// next offset to deliver.
+    pub(super) fn first_unmarked(&self, offsets: &[Offset]) -> Offset {
+        let mut marks = self.state.locked().marks.clone();
+        offsets.iter().for_each(|offset| marks.mark(*offset));
+        marks.done()
+    }
+
+    /// Returns the position to commit for `offset`.
+    pub(super) fn position_at(&self, offset: Offset) -> FetchPosition {
+        FetchPosition { offset, epoch: self.epoch_before(offset) }
+    }
+
     /// Returns the leader epoch to commit with `offset`, or `None` if the consumer has not fetched
     /// that far.
     ///

@@ -13,7 +13,7 @@ use tidelog_types::Offset;
 ///   below `next`.
 /// - `front` is empty only if `behind` is empty.
 /// - Offsets are delivered in increasing order.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Marks {
     /// The lowest range of unprocessed offsets. It is kept outside the map, so that the common case
     /// of processing records in order is cheap.

@@ -18,6 +18,7 @@ mod cursor;
 mod error;
 mod event;
 mod heartbeat;
+mod inputs;
 mod listener;
 mod marks;
 mod membership;
@@ -40,6 +41,7 @@ use tokio::time::timeout;
 
 pub use builder::ConsumerBuilder;
 pub use error::{CommitError, ConsumeError};
+pub(crate) use inputs::{ConsumerHandle, Inputs};
 pub use listener::{ListenerFuture, RebalanceListener};
 pub use record::ConsumerRecord;
 pub use start::StartPolicy;
@@ -47,7 +49,7 @@ pub use streams::{PartitionStream, PartitionStreams};
 
 use self::core::Core;
 use crate::admin::OffsetAt;
-use crate::{Admin, CommittedOffset, Error, OffsetCommit, Position, ReadPosition};
+use crate::{CommittedOffset, Error, OffsetCommit, Position, ReadPosition};
 use commit::Commit;
 use cursor::Cursor;
 use event::{Event, Taken};
@@ -177,7 +179,7 @@ impl Consumer {
     }
 
     /// Commits the given offsets, regardless of which records are marked. An offset below the
-    /// committed one has no effect: only [`Admin::seek_group`] moves a group backwards.
+    /// committed one has no effect: only [`crate::Admin::seek_group`] moves a group backwards.
     ///
     /// Dropping the future is harmless, but the commit may still take effect.
     ///
@@ -248,8 +250,7 @@ impl Consumer {
         let offset = match at {
             OffsetAt::Offset(offset) => offset,
             at => {
-                let admin = Admin::new(Arc::clone(&self.core.cluster));
-                let listed = admin.list_offsets([(partition.clone(), at)]).await;
+                let listed = self.core.admin().list_offsets([(partition.clone(), at)]).await;
                 let (_, listed) = listed.into_iter().next().ok_or_else(not_assigned)?;
                 listed?.offset
             }
@@ -323,6 +324,10 @@ impl Consumer {
             return Ok(());
         }
         closed.await.unwrap_or(Ok(()))
+    }
+
+    pub(crate) fn handle(&self) -> ConsumerHandle {
+        ConsumerHandle(Arc::clone(&self.core))
     }
 
     fn poll_recv(

@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use tidelog_types::Offset;
+
 use super::cursor::Cursor;
 use crate::ReadRecord;
 
@@ -36,6 +38,15 @@ impl ConsumerRecord {
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.is_owned()
+    }
+
+    pub(super) fn cursor(&self) -> &Arc<Cursor> {
+        &self.cursor
+    }
+
+    /// Returns the first record of this partition that would be unprocessed after marking `offsets`.
+    pub(crate) fn first_unmarked(&self, offsets: &[Offset]) -> Offset {
+        self.cursor.first_unmarked(offsets)
     }
 
     /// Returns the underlying record.

@@ -13,7 +13,7 @@ use super::cursor::Cursor;
 use super::{CommitError, ConsumeError};
 use crate::admin::OffsetAt;
 use crate::cluster::{ANY_BROKER, Backoff};
-use crate::{Admin, Error, OffsetCommit};
+use crate::{Error, OffsetCommit};
 
 /// The timeout of one offset lookup. It is short so that a leaderless partition does not delay the
 /// others.
@@ -120,8 +120,7 @@ impl Core {
             return Ok(());
         }
         let items = cursors.iter().map(|cursor| (cursor.partition.clone(), at)).collect();
-        let listed =
-            Admin::new(Arc::clone(&self.cluster)).list_offsets_within(items, LOOKUP_TIMEOUT).await;
+        let listed = self.admin().list_offsets_within(items, LOOKUP_TIMEOUT).await;
         let (group, mut commits) = (self.calls.group(), Vec::new());
         for (cursor, (partition, listed)) in cursors.into_iter().zip(listed) {
             match listed {
@@ -148,7 +147,7 @@ impl Core {
         mut cursors: Vec<(Arc<Cursor>, Option<Offset>)>,
         at: OffsetAt,
     ) {
-        let admin = Admin::new(Arc::clone(&self.cluster));
+        let admin = self.admin();
         let mut retry = StartRetry::new();
         loop {
             cursors.retain(|(cursor, _)| cursor.is_starting());

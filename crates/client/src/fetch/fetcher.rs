@@ -348,6 +348,7 @@ impl<O: Sink> Fetcher<O> {
             leader_epoch: Some(leader.epoch),
             credit_bytes,
             start_epoch: self.epoch,
+            isolation: tidelog_proto::v1::Isolation::from(config.isolation).into(),
         }
     }
 

@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, TopicPartition};
 use tokio::sync::Notify;
 
@@ -51,6 +52,7 @@ impl From<Offset> for FetchPosition {
 #[derive(Clone, Debug)]
 pub(crate) struct FetchConfig {
     pub(crate) until: Until,
+    pub(crate) isolation: Isolation,
     pub(crate) max_wait: Duration,
     pub(crate) min_bytes: u32,
     pub(crate) max_bytes: u32,
@@ -62,6 +64,7 @@ impl Default for FetchConfig {
     fn default() -> Self {
         Self {
             until: Until::Never,
+            isolation: Isolation::default(),
             max_wait: Duration::from_millis(500),
             min_bytes: 1,
             max_bytes: 1 << 20,

@@ -15,6 +15,7 @@ use super::{CommittedOffset, partition};
 use crate::Error;
 use crate::cluster::{ANY_BROKER, Channel, Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
 use crate::error::BrokerError;
+use crate::producer::transaction_client;
 
 /// How long the client waits for one broker before it tries the next. It covers a coordinator
 /// election, which the broker may have to wait for before it can forward the request.
@@ -74,6 +75,17 @@ impl GroupClient {
         offsets: Vec<v1::OffsetCommit>,
         within: Duration,
     ) -> Result<Vec<Result<CommittedOffset, Error>>, Error> {
+        self.commit_in(None, member, offsets, within).await
+    }
+
+    /// Like [`GroupClient::commit`]. With a `transaction`, the offsets are added to it instead.
+    pub(crate) async fn commit_in(
+        &self,
+        transaction: Option<&v1::CommitTransactionOffsetsRequest>,
+        member: Option<(String, u32)>,
+        offsets: Vec<v1::OffsetCommit>,
+        within: Duration,
+    ) -> Result<Vec<Result<CommittedOffset, Error>>, Error> {
         use v1::commit_offsets_result::Result as Outcome;
         let (member_id, member_epoch) = member.unwrap_or_default();
         let mut results = Vec::with_capacity(offsets.len());
@@ -88,8 +100,7 @@ impl GroupClient {
             let tries = AtomicUsize::new(0);
             let call = |channel| {
                 tries.fetch_add(1, Ordering::Relaxed);
-                let request = request.clone();
-                async move { client(channel).commit_offsets(with_deadline(request)).await }
+                send_commit(channel, transaction.cloned(), request.clone())
             };
             let response = self.request(until(deadline), call).await?;
             check_count(offsets.len(), response.results.len())?;
@@ -156,6 +167,20 @@ impl GroupClient {
         let timeouts = Timeouts { per_broker: ATTEMPT_TIMEOUT, total: within };
         self.cluster.request_in_turn(&self.preferred, timeouts, call).await
     }
+}
+
+async fn send_commit(
+    channel: Channel,
+    transaction: Option<v1::CommitTransactionOffsetsRequest>,
+    commit: v1::CommitOffsetsRequest,
+) -> Result<Response<v1::CommitOffsetsResponse>, Status> {
+    let Some(transaction) = transaction else {
+        return client(channel).commit_offsets(with_deadline(commit)).await;
+    };
+    let request =
+        with_deadline(v1::CommitTransactionOffsetsRequest { commit: Some(commit), ..transaction });
+    let response = transaction_client(channel).commit_transaction_offsets(request).await?;
+    Ok(response.map(|it| v1::CommitOffsetsResponse { results: it.results }))
 }
 
 fn until(deadline: Instant) -> Duration {

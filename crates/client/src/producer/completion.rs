@@ -127,6 +127,11 @@ impl Delivery {
         Self { completion, index, slot: None }
     }
 
+    /// Returns the result of the record's batch, if this record opened the batch.
+    pub(super) fn new_batch(&self) -> Option<Arc<Completion>> {
+        (self.index == 0).then(|| Arc::clone(&self.completion))
+    }
+
     /// Returns the record's topic.
     #[must_use]
     pub fn topic(&self) -> &TopicName {

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_types::TransactionalId;
 use tidelog_types::batch::Codec;
 
-use super::{Core, Handle, Murmur2, Partitioner, Producer};
+use super::{Core, Murmur2, Partitioner, Producer, TransactionalProducer, new_identity};
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::settings::{FOREVER, invalid, millis, size};
@@ -43,6 +44,8 @@ pub(super) struct Config {
     pub(super) buffer_timeout: Duration,
     pub(super) delivery_timeout: Duration,
     pub(super) request_timeout: Duration,
+    /// Zero selects the broker's default.
+    pub(super) transaction_timeout: Duration,
     pub(super) in_flight_max: usize,
     pub(super) compression: Compression,
     pub(super) partitioner: Arc<dyn Partitioner>,
@@ -58,6 +61,7 @@ impl Default for Config {
             buffer_timeout: Duration::from_secs(60),
             delivery_timeout: Duration::from_secs(120),
             request_timeout: Duration::from_secs(30),
+            transaction_timeout: Duration::ZERO,
             in_flight_max: IN_FLIGHT_MAX,
             compression: Compression::None,
             partitioner: Arc::new(Murmur2),
@@ -182,6 +186,14 @@ impl ProducerBuilder {
         self
     }
 
+    /// Sets how long a transaction may stay open before the coordinator aborts it. The default is
+    /// 60 s. If the producer disappears, read-committed consumers wait that long, unless another
+    /// producer takes over its transactional id.
+    pub fn transaction_timeout(mut self, within: Duration) -> Self {
+        self.config.transaction_timeout = within.max(Duration::from_millis(1));
+        self
+    }
+
     /// Sets the number of batches in flight per partition, from 1 to 5. The default is 5. Ordering
     /// is guaranteed with any value.
     pub fn in_flight_max(mut self, batches: usize) -> Self {
@@ -202,7 +214,7 @@ impl ProducerBuilder {
     }
 
     /// Sets an option by its Kafka name: `linger.ms`, `batch.size`, `max.request.size`,
-    /// `buffer.memory`, `max.block.ms`, `delivery.timeout.ms`, `request.timeout.ms`,
+    /// `buffer.memory`, `max.block.ms`, `delivery.timeout.ms`, `request.timeout.ms`, `transaction.timeout.ms`,
     /// `max.in.flight.requests.per.connection` or `compression.type`. It also accepts `acks=all`
     /// and `enable.idempotence=true`, which are always in effect. [`ProducerBuilder::build`]
     /// reports an unknown key or an invalid value.
@@ -223,6 +235,10 @@ impl ProducerBuilder {
             ("max.block.ms", _) => config.buffer_timeout = millis(key, value)?,
             ("delivery.timeout.ms", _) => config.delivery_timeout = millis(key, value)?,
             ("request.timeout.ms", _) => config.request_timeout = millis(key, value)?,
+            ("transaction.timeout.ms", _) => config.transaction_timeout = millis(key, value)?,
+            ("transactional.id", _) => {
+                return Err(invalid(key, value, "must be passed to build_transactional"));
+            }
             ("max.in.flight.requests.per.connection", _) => {
                 config.in_flight_max = size(key, value)?;
             }
@@ -252,11 +268,31 @@ impl ProducerBuilder {
     /// If a setting is invalid, or no broker returns a producer id within the client's request
     /// timeout.
     pub async fn build(self) -> Result<Producer, Error> {
-        if let Some(error) = self.setting_error {
-            return Err(error);
-        }
-        self.config.check()?;
-        let core = Core::start(self.cluster, self.config).await?;
-        Ok(Producer { handle: Arc::new(Handle { core }) })
+        self.check()?;
+        let identity = new_identity(&self.cluster).await?;
+        Ok(Producer::new(Core::start(self.cluster, self.config, identity, None)))
+    }
+
+    /// Validates the settings, and starts a producer that takes over `transactional_id`. This fences
+    /// the id's previous producer, and waits until that producer's last transaction has ended.
+    ///
+    /// This method is cancel safe, but the previous producer may be fenced anyway.
+    ///
+    /// # Errors
+    /// If a setting or the id is invalid, the cluster is below feature level 11, or the id's
+    /// coordinator does not respond within the client's request timeout.
+    pub async fn build_transactional(
+        self,
+        transactional_id: &str,
+    ) -> Result<TransactionalProducer, Error> {
+        self.check()?;
+        let id = TransactionalId::new(transactional_id);
+        let id =
+            id.map_err(|error| invalid("transactional.id", transactional_id, error.to_string()))?;
+        TransactionalProducer::start(self.cluster, self.config, id).await
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        self.setting_error.clone().map_or_else(|| self.config.check(), Err)
     }
 }

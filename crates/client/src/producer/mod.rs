@@ -27,6 +27,7 @@ mod record;
 mod sender;
 mod split;
 mod topic;
+mod transaction;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +49,8 @@ pub use config::{Compression, ProducerBuilder};
 pub use error::{ProduceError, ProduceFailure, TryEnqueueError};
 pub use partitioner::{Murmur2, Partitioner, murmur2};
 pub use record::{IntoTopicName, Record, RecordMetadata};
+pub use transaction::{AbortCause, Recovery, Transaction, TransactionError, TransactionalProducer};
+pub(crate) use transaction::{TransactionClient, client as transaction_client};
 
 use crate::cluster::{ANY_BROKER, Cluster, TopicMetadata};
 use crate::{Error, trace};
@@ -56,6 +59,7 @@ use config::Config;
 use linger::Linger;
 use link::Links;
 use topic::{AppendError, Topic};
+use transaction::Scope;
 use window::Identity;
 
 /// Writes records to topics. Clones are cheap, and share one buffer and one producer id.
@@ -207,6 +211,10 @@ impl Producer {
         flushed.unwrap_or_else(|_| Err(ProduceError::new(ProduceFailure::Closed, true)))
     }
 
+    fn new(core: Arc<Core>) -> Self {
+        Self { handle: Arc::new(Handle { core }) }
+    }
+
     fn core(&self) -> &Arc<Core> {
         &self.handle.core
     }
@@ -241,6 +249,8 @@ struct Core {
     linger: Arc<Linger>,
     turns: sender::Turns,
     identity: Identity,
+    /// The current transaction, if the producer is transactional. Its identity replaces `identity`.
+    scope: Option<Scope>,
     buffer: Arc<Semaphore>,
     topics: RwLock<BTreeMap<TopicName, Arc<Topic>>>,
     /// Deleted topics that still have unfinished batches, which `flush` must wait for.
@@ -255,12 +265,18 @@ struct Core {
 }
 
 impl Core {
-    async fn start(cluster: Arc<Cluster>, config: Config) -> Result<Arc<Self>, Error> {
+    fn start(
+        cluster: Arc<Cluster>,
+        config: Config,
+        identity: Identity,
+        scope: Option<Scope>,
+    ) -> Arc<Self> {
         let core = Arc::new(Self {
             links: Links::default(),
             linger: Arc::new(Linger::new(config.linger)),
             turns: sender::Turns::default(),
-            identity: new_identity(&cluster).await?,
+            identity,
+            scope,
             buffer: Arc::new(Semaphore::new(config.buffer_bytes)),
             topics: RwLock::default(),
             gone: Mutex::default(),
@@ -272,7 +288,7 @@ impl Core {
             config,
         });
         core.tasks.locked().spawn(Self::refresh_periodically(Arc::clone(&core)));
-        Ok(core)
+        core
     }
 
     /// Periodically refreshes the metadata of all topics, to discover new partitions.
@@ -394,6 +410,12 @@ impl Core {
         let identity = if self.known.locked().contains(name) {
             // The producer has loaded this topic before, and its sequence numbers now restart at 0.
             // Get a new producer id, or the broker would discard the new batches as duplicates.
+            if self.scope.is_some() {
+                // The identity is fixed until the transaction ends, so it must abort.
+                let lost =
+                    ProduceFailure::SequenceLost(Error::TopicRecreated { topic: name.clone() });
+                return Err(ProduceError::new(lost, false));
+            }
             let identity = new_identity(&self.cluster).await;
             identity.map_err(|error| ProduceError::new(error, false))?
         } else {

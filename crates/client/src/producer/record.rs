@@ -101,7 +101,7 @@ impl Record {
 
     /// Returns the buffer space that the record needs: its size plus the worst-case encoding
     /// overhead.
-    pub(super) fn buffer_bytes(&self) -> usize {
+    pub(crate) fn buffer_bytes(&self) -> usize {
         const RECORD_OVERHEAD: usize = 32;
         const HEADER_OVERHEAD: usize = 10;
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);

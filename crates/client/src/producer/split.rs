@@ -1,7 +1,7 @@
 //! Splits a batch that exceeds its topic's `max.message.bytes` in two.
 
 use bytes::Bytes;
-use tidelog_types::batch::{self, BatchError, Builder, Codec, Info, NewRecord, Record};
+use tidelog_types::batch::{self, BatchError, BatchKind, Builder, Codec, Info, NewRecord, Record};
 
 use super::window::sequence_after;
 
@@ -20,7 +20,11 @@ pub(super) fn split(batch: &Bytes, codec: Codec) -> Result<([Bytes; 2], u32), Ba
     }
     let [first, second] = halves;
     let finish = |half: Builder, sequence| {
-        half.finish(codec, Some((info.producer_id, info.producer_epoch, sequence)))
+        let producer = (info.producer_id, info.producer_epoch, sequence);
+        match BatchKind::of(batch) {
+            BatchKind::Transactional => half.finish_transactional(codec, producer),
+            _ => half.finish(codec, Some(producer)),
+        }
     };
     let second_sequence = sequence_after(info.base_sequence, middle);
     Ok(([finish(first, info.base_sequence)?, finish(second, second_sequence)?], middle))

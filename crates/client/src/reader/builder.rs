@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -76,6 +77,12 @@ impl ReaderBuilder {
         self
     }
 
+    /// Sets which records of transactions are read. The default is [`Isolation::ReadCommitted`].
+    pub fn isolation(mut self, isolation: Isolation) -> Self {
+        self.config.isolation = isolation;
+        self
+    }
+
     /// Sets how long a partition can be unavailable before the reader reports an error. The default
     /// is 60 s.
     pub fn unavailable_timeout(mut self, within: Duration) -> Self {
@@ -125,7 +132,8 @@ impl ReaderBuilder {
         }
         let within = config.unavailable_timeout;
         let latest = starts.iter_mut().filter(|(_, (start, _))| *start == Position::Latest);
-        resolve_latest(&cluster, latest.map(|(name, (start, _))| (name, start)), within).await?;
+        let admin = Admin::new(Arc::clone(&cluster)).isolation(config.isolation);
+        resolve_latest(&admin, latest.map(|(name, (start, _))| (name, start)), within).await?;
         let credit = Credit::share(buffer_bytes, starts.len());
         let source = Arc::new(Source::new(Arc::clone(&cluster), config));
         let (chunks_to, chunks) = mpsc::unbounded_channel();
@@ -152,7 +160,7 @@ impl ReaderBuilder {
 /// Replaces each [`Position::Latest`] with the current high watermark. If this were left to the
 /// first fetch, the reader would miss the records written between `build` and that fetch.
 async fn resolve_latest<'a>(
-    cluster: &Arc<Cluster>,
+    admin: &Admin,
     starts: impl Iterator<Item = (&'a TopicPartition, &'a mut Position)>,
     within: Duration,
 ) -> Result<(), Error> {
@@ -161,7 +169,7 @@ async fn resolve_latest<'a>(
         return Ok(());
     }
     let items = names.into_iter().map(|name| (name.clone(), OffsetAt::Latest)).collect();
-    let ends = Admin::new(Arc::clone(cluster)).list_offsets_within(items, within).await;
+    let ends = admin.list_offsets_within(items, within).await;
     for (position, (_, end)) in positions.into_iter().zip(ends) {
         *position = Position::Offset(end?.offset);
     }

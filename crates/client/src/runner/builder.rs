@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_types::TopicName;
+use tidelog_types::batch::BATCH_BYTES_MAX;
 use tokio::sync::{Semaphore, watch};
 
 use super::Runner;
@@ -15,10 +16,11 @@ use super::dead_letter::{DeadLetterWriter, DeadLetters};
 use super::dispatch::{Dispatcher, Grouping};
 use super::handler::Call;
 use super::in_flight::InFlight;
+use super::outbox::{FlushOnRevoke, Outbox};
 use super::stats::Counters;
 use super::work::Shared;
 use crate::settings::invalid;
-use crate::{Client, ConsumerBuilder, Error, IntoTopicName, StartPolicy};
+use crate::{Client, ConsumerBuilder, Error, IntoTopicName, ProducerBuilder, StartPolicy};
 
 /// The default maximum number of records passed to a batch handler in one call.
 const BATCH_RECORDS: usize = 100;
@@ -39,6 +41,8 @@ pub struct RunnerBuilder {
     dead_letters: DeadLetters,
     stop_timeout: Duration,
     until: Until,
+    /// The transactional id and the producer for the handler's output, in exactly-once mode.
+    transactional: Option<(String, ProducerBuilder)>,
 }
 
 impl RunnerBuilder {
@@ -59,6 +63,18 @@ impl RunnerBuilder {
     ) -> Self {
         let grouping = Grouping::Batches(BATCH_RECORDS);
         Self::new(client, group, topics, Call::batches(handler), grouping)
+    }
+
+    pub(crate) fn exactly_once<T: IntoTopicName>(
+        client: &Client,
+        group: String,
+        topics: impl IntoIterator<Item = T>,
+        transactional_id: String,
+        handler: impl super::Transform,
+    ) -> Self {
+        let producer = client.producer().record_bytes_max(BATCH_BYTES_MAX);
+        let builder = Self::new(client, group, topics, Call::transform(handler), Grouping::Records);
+        Self { transactional: Some((transactional_id, producer)), ..builder }
     }
 
     fn new<T: IntoTopicName>(
@@ -86,6 +102,7 @@ impl RunnerBuilder {
             dead_letters: DeadLetters::default(),
             stop_timeout: Duration::from_secs(30),
             until: Box::pin(std::future::pending()),
+            transactional: None,
         }
     }
 
@@ -98,6 +115,12 @@ impl RunnerBuilder {
     /// runner installs its own.
     pub fn consumer(mut self, set_up: impl FnOnce(ConsumerBuilder) -> ConsumerBuilder) -> Self {
         self.consumer = set_up(self.consumer);
+        self
+    }
+
+    /// Configures the producer of [`Client::run_exactly_once`]. Other runners ignore this.
+    pub fn producer(mut self, set_up: impl FnOnce(ProducerBuilder) -> ProducerBuilder) -> Self {
+        self.transactional = self.transactional.map(|(id, producer)| (id, set_up(producer)));
         self
     }
 
@@ -172,8 +195,17 @@ impl RunnerBuilder {
         if let Grouping::Batches(0) = self.grouping {
             return Err(invalid("batch_records_max", "0", "must be greater than 0"));
         }
-        let in_flight = InFlight::new(self.consumer.drain_timeout());
-        let consumer = self.consumer.listener(in_flight.clone());
+        let within = self.consumer.drain_timeout();
+        let in_flight = InFlight::new(within);
+        let outbox = self.transactional.is_some().then(Outbox::default);
+        let consumer = match outbox.clone() {
+            Some(outbox) => self.consumer.listener(FlushOnRevoke {
+                in_flight: in_flight.clone(),
+                outbox,
+                within,
+            }),
+            None => self.consumer.listener(in_flight.clone()),
+        };
         consumer.check()?;
         let group = consumer.group().to_owned();
         let dlq = DeadLetterWriter::open(self.dead_letters, &self.client, &topics).await?;
@@ -185,9 +217,14 @@ impl RunnerBuilder {
             counters: Counters::default(),
         };
         let clock = Arc::clone(&self.client.environment().clock);
-        let shared = Arc::new(Shared { policy, in_flight, call: self.call, dlq, clock, group });
+        let shared =
+            Arc::new(Shared { policy, in_flight, call: self.call, dlq, outbox, clock, group });
+        let producer = match self.transactional {
+            Some((id, producer)) => Some(producer.build_transactional(&id).await?),
+            None => None,
+        };
         let consumer = consumer.build().await?;
-        let dispatcher = Dispatcher::new(consumer, Arc::clone(&shared), self.grouping);
+        let dispatcher = Dispatcher::new(consumer, producer, Arc::clone(&shared), self.grouping);
         let (stop, stopped) = watch::channel(false);
         let stop_timeout = self.stop_timeout;
         let stopping = stopping(self.until, stopped);

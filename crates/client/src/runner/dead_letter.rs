@@ -237,13 +237,13 @@ impl DeadLetterWriter {
         }
     }
 
-    /// Writes `record` to its dead-letter topic, and retries retriable errors indefinitely. The
-    /// record's offset must not be committed until this succeeds.
-    pub(super) async fn write(
+    /// Returns the dead-letter topic for `record` and the record to write there, or `None` if it must
+    /// be skipped.
+    pub(super) async fn letter(
         &self,
         record: &ReadRecord,
         failure: &Failure,
-    ) -> Result<(), RunError> {
+    ) -> Result<Option<(TopicName, Record)>, RunError> {
         let topic = &record.topic;
         // A subscription pattern can also match dead-letter topics. Don't forward their records
         // again, which would create `.dlq.dlq` and so on without end.
@@ -251,9 +251,9 @@ impl DeadLetterWriter {
         let is_dead_lettered = is_letter && self.dead_letters.contains(topic);
         if is_dead_lettered && !self.targets.locked().contains_key(topic) {
             warn!(%topic, offset = record.offset.0, "handler failed on a record from a dead-letter topic, skipping the record");
-            return Ok(());
+            return Ok(None);
         }
-        let (Some(target), Some(producer)) = (&self.target(topic).await?, &self.producer) else {
+        let Some(target) = self.target(topic).await? else {
             return Err(RunError::Dead {
                 topic: record.topic.clone(),
                 partition: record.partition,
@@ -261,7 +261,19 @@ impl DeadLetterWriter {
                 reason: failure.error.to_string(),
             });
         };
-        let mut letter = letter(target, record, failure);
+        let letter = letter(&target, record, failure);
+        Ok(Some((target, letter)))
+    }
+
+    /// Writes the dead letter for a record of `topic` to `target`, and retries retriable errors
+    /// indefinitely. The record's offset must not be committed until this succeeds.
+    pub(super) async fn write(
+        &self,
+        topic: &TopicName,
+        target: &TopicName,
+        mut letter: Record,
+    ) -> Result<(), RunError> {
+        let producer = self.producer.as_ref().expect("there is a producer if there is a target");
         loop {
             match producer.send(letter.clone()).await {
                 Ok(_) => return Ok(()),

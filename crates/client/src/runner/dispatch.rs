@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use tidelog_types::TopicPartition;
 use tokio::task::{JoinError, JoinSet};
+use tokio::time::timeout;
 use tracing::{error, warn};
 
 use super::RunError;
+use super::outbox::Outbox;
 use super::work::{Shared, Work};
-use crate::{ConsumeError, Consumer, ConsumerRecord};
+use crate::{ConsumeError, Consumer, ConsumerRecord, TransactionError, TransactionalProducer};
 
 /// The limits on the records that the dispatcher has taken from the consumer and the handler has
 /// not finished yet: their number, and their total size in bytes.
@@ -52,15 +55,35 @@ pub(super) struct Dispatcher {
     grouping: Grouping,
     lanes: HashMap<Lane, VecDeque<Work>>,
     workers: JoinSet<(Lane, Work, Result<(), RunError>)>,
+    /// The task that commits transactions, in exactly-once mode. It ends only with an error.
+    committer: JoinSet<TransactionError>,
     records: usize,
     bytes: usize,
     unordered: u64,
 }
 
 impl Dispatcher {
-    pub(super) fn new(consumer: Consumer, shared: Arc<Shared>, grouping: Grouping) -> Self {
-        let (lanes, workers) = (HashMap::new(), JoinSet::new());
-        Self { consumer, shared, grouping, lanes, workers, records: 0, bytes: 0, unordered: 0 }
+    pub(super) fn new(
+        consumer: Consumer,
+        producer: Option<TransactionalProducer>,
+        shared: Arc<Shared>,
+        grouping: Grouping,
+    ) -> Self {
+        let (lanes, workers, mut committer) = (HashMap::new(), JoinSet::new(), JoinSet::new());
+        if let Some((outbox, producer)) = shared.outbox.clone().zip(producer) {
+            committer.spawn(outbox.commit_all(producer, consumer.handle()));
+        }
+        Self {
+            consumer,
+            shared,
+            grouping,
+            lanes,
+            workers,
+            committer,
+            records: 0,
+            bytes: 0,
+            unordered: 0,
+        }
     }
 
     /// Runs until `stop` resolves or an error occurs. Then waits for running calls, commits, and
@@ -73,7 +96,10 @@ impl Dispatcher {
         tokio::pin!(stop);
         let outcome = loop {
             let breaker = self.shared.policy.breaker.clone();
-            let has_space = self.records < PENDING_RECORDS_MAX && self.bytes < PENDING_BYTES_MAX;
+            let full_outbox = self.shared.outbox.clone().filter(|outbox| !outbox.has_space());
+            let has_space = self.records < PENDING_RECORDS_MAX
+                && self.bytes < PENDING_BYTES_MAX
+                && full_outbox.is_none();
             let (open, max) = (breaker.is_open(), self.take_max());
             let outcome = tokio::select! {
                 biased;
@@ -81,6 +107,8 @@ impl Dispatcher {
                 Some(done) = self.workers.join_next(), if !self.workers.is_empty() => {
                     self.finish(done)
                 }
+                Some(ended) = self.committer.join_next() => Err(ended.map_or(RunError::Lost, RunError::from)),
+                Some(()) = OptionFuture::from(full_outbox.as_ref().map(Outbox::wait_for_space)) => Ok(()),
                 // While the circuit breaker is open, take no records from the consumer. Its buffer
                 // then fills up, which stops it from fetching more.
                 () = breaker.closed(), if open => Ok(()),
@@ -94,8 +122,25 @@ impl Dispatcher {
         };
         self.shared.in_flight.stop(stop_timeout).await;
         self.workers.shutdown().await;
+        let flushed = self.flush_outbox(stop_timeout).await;
+        self.shared.outbox.iter().for_each(Outbox::close);
         let closed = self.consumer.close().await.map_err(RunError::from);
-        outcome.and(closed)
+        outcome.and(flushed).and(closed)
+    }
+
+    /// Commits the handled records in exactly-once mode. After a timeout, they are redelivered.
+    async fn flush_outbox(&mut self, within: Duration) -> Result<(), RunError> {
+        let Some(outbox) = self.shared.outbox.as_ref().filter(|_| !self.committer.is_empty())
+        else {
+            return Ok(());
+        };
+        let flushed = tokio::select! {
+            biased;
+            Some(ended) = self.committer.join_next() => Err(ended.map_or(RunError::Lost, RunError::from)),
+            _ = timeout(within, outbox.flush()) => Ok(()),
+        };
+        self.committer.shutdown().await;
+        flushed
     }
 
     fn take_max(&self) -> usize {

@@ -3,7 +3,7 @@
 use thiserror::Error as ThisError;
 use tidelog_types::{Kind, Offset, PartitionId, TopicName};
 
-use crate::{CommitError, ConsumeError, Error, ProduceError};
+use crate::{CommitError, ConsumeError, Error, ProduceError, TransactionError};
 
 /// The error that stopped a runner. Before it stops, the runner tries to commit the offsets of the
 /// handled records.
@@ -43,6 +43,10 @@ pub enum RunError {
     /// The runner's task panicked or was cancelled, or its consumer ended unexpectedly.
     #[error("the task that runs the record handler stopped unexpectedly")]
     Lost,
+    /// In exactly-once mode, the output cannot be written, or another runner has taken over the
+    /// transactional id.
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
 }
 
 impl RunError {
@@ -55,7 +59,8 @@ impl RunError {
             Self::Commit(error) => error.kind(),
             Self::Dead { .. } => Kind::Invalid,
             Self::DeadLetter { source, .. } => source.kind(),
-            Self::Lost => Kind::Fatal,
+            Self::Lost | Self::Transaction(TransactionError::Stopped { .. }) => Kind::Fatal,
+            Self::Transaction(_) => Kind::Invalid,
         }
     }
 
@@ -75,6 +80,7 @@ impl RunError {
                 source.is_access_denied()
             }
             Self::DeadLetter { source, .. } => source.is_access_denied(),
+            Self::Transaction(error) => error.is_access_denied(),
             _ => false,
         }
     }
@@ -92,6 +98,7 @@ impl RunError {
         match self {
             Self::Commit(error) => error.maybe_written(),
             Self::DeadLetter { source, .. } => source.maybe_written(),
+            Self::Transaction(error) => error.maybe_committed(),
             _ => false,
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use crate::ReadRecord;
+use crate::{ReadRecord, Record};
 
 /// A handler's failure. The `?` operator converts any error to a [`HandlerError::transient`].
 ///
@@ -132,8 +132,32 @@ where
     }
 }
 
-/// The future of one handler call.
-pub(super) type Running = BoxFuture<'static, Result<(), HandlerError>>;
+/// Turns one record into any number of output records, for
+/// [`Client::run_exactly_once`](crate::Client::run_exactly_once). Implemented by async functions.
+pub trait Transform: Send + Sync + 'static {
+    /// Returns the records to write for `record`. The runner may call this again for the same record,
+    /// and commits the output of only one call. Any other effect of the call is at least once.
+    fn transform(
+        &self,
+        record: ReadRecord,
+    ) -> impl Future<Output = Result<Vec<Record>, HandlerError>> + Send;
+}
+
+impl<F, R> Transform for F
+where
+    F: Fn(ReadRecord) -> R + Send + Sync + 'static,
+    R: Future<Output = Result<Vec<Record>, HandlerError>> + Send,
+{
+    fn transform(
+        &self,
+        record: ReadRecord,
+    ) -> impl Future<Output = Result<Vec<Record>, HandlerError>> + Send {
+        self(record)
+    }
+}
+
+/// The future of one handler call. Only a [`Transform`] returns records.
+pub(super) type Running = BoxFuture<'static, Result<Vec<Record>, HandlerError>>;
 
 /// A type-erased record handler or batch handler. If the handler panics, the record goes to the
 /// dead-letter topic without retries, because a retry would probably panic again.
@@ -143,13 +167,21 @@ pub(super) struct Call(Arc<dyn Fn(Vec<ReadRecord>) -> Running + Send + Sync>);
 impl Call {
     pub(super) fn records(handler: impl Handler) -> Self {
         let handler = Arc::new(handler);
+        Self::transform(move |record| {
+            let handler = Arc::clone(&handler);
+            async move { handler.handle(record).await.map(|()| Vec::new()) }
+        })
+    }
+
+    pub(super) fn transform(handler: impl Transform) -> Self {
+        let handler = Arc::new(handler);
         Self::new(move |mut records| {
             let handler = Arc::clone(&handler);
             async move {
                 // The dispatcher passes exactly one record to this kind of handler.
                 match records.pop() {
-                    Some(record) => handler.handle(record).await,
-                    None => Ok(()),
+                    Some(record) => handler.transform(record).await,
+                    None => Ok(Vec::new()),
                 }
             }
             .boxed()
@@ -160,7 +192,7 @@ impl Call {
         let handler = Arc::new(handler);
         Self::new(move |records| {
             let handler = Arc::clone(&handler);
-            async move { handler.handle(records).await }.boxed()
+            async move { handler.handle(records).await.map(|()| Vec::new()) }.boxed()
         })
     }
 
@@ -168,7 +200,7 @@ impl Call {
         Self(Arc::new(call))
     }
 
-    pub(super) async fn call(&self, records: Vec<ReadRecord>) -> Result<(), HandlerError> {
+    pub(super) async fn call(&self, records: Vec<ReadRecord>) -> Result<Vec<Record>, HandlerError> {
         let calling = AssertUnwindSafe(async { (self.0)(records).await }).catch_unwind();
         calling.await.unwrap_or_else(|_| Err(HandlerError::poison("the handler panicked")))
     }

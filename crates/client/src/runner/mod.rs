@@ -14,6 +14,7 @@ mod dispatch;
 mod error;
 mod handler;
 mod in_flight;
+mod outbox;
 mod stats;
 mod work;
 
@@ -30,7 +31,7 @@ pub use dead_letter::{
     DEAD_LETTER_PARTITION, DEAD_LETTER_TOPIC, DeadLetters,
 };
 pub use error::RunError;
-pub use handler::{BatchHandler, Handler, HandlerError, HandlerErrorKind};
+pub use handler::{BatchHandler, Handler, HandlerError, HandlerErrorKind, Transform};
 pub use stats::RunnerStats;
 
 use work::Shared;

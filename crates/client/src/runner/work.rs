@@ -11,6 +11,7 @@ use super::attempts::{CallPolicy, Failure, Outcome};
 use super::dead_letter::DeadLetterWriter;
 use super::handler::Call;
 use super::in_flight::{CallGuard, InFlight};
+use super::outbox::Outbox;
 use crate::trace::process;
 use crate::{Clock, ConsumerRecord};
 
@@ -47,6 +48,8 @@ pub(super) struct Shared {
     pub(super) in_flight: InFlight,
     pub(super) call: Call,
     pub(super) dlq: DeadLetterWriter,
+    /// Takes the handled records in exactly-once mode, in which each call has one record.
+    pub(super) outbox: Option<Outbox>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) group: String,
 }
@@ -78,11 +81,14 @@ impl Shared {
             let copies = records.iter().map(|record| ConsumerRecord::clone(record).into_record());
             let copies = copies.collect::<Vec<_>>();
             let span = process(&self.group, &copies);
-            self.call.call(copies).instrument(span).await?;
+            let outputs = self.call.call(copies).instrument(span).await?;
             // Mark the records as processed before this call stops counting as running. If the
             // partition is being revoked, the consumer waits for running calls, so its final commit
             // includes these records.
-            records.iter().for_each(ConsumerRecord::mark);
+            match &self.outbox {
+                Some(outbox) => outbox.push(records[0].clone(), outputs),
+                None => records.iter().for_each(ConsumerRecord::mark),
+            }
             self.policy.counters.handled(records.len());
             Ok(())
         };
@@ -95,8 +101,15 @@ impl Shared {
         failure: &Failure,
     ) -> Result<(), RunError> {
         let Some(_guard) = self.enter(record) else { return Ok(()) };
-        self.dlq.write(record, failure).await?;
-        record.mark();
+        let letter = self.dlq.letter(record, failure).await?;
+        if let Some(outbox) = &self.outbox {
+            outbox.push(record.clone(), letter.into_iter().map(|(_, letter)| letter).collect());
+        } else {
+            if let Some((target, letter)) = letter {
+                self.dlq.write(&record.topic, &target, letter).await?;
+            }
+            record.mark();
+        }
         self.policy.counters.dead_lettered();
         Ok(())
     }

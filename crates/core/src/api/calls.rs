@@ -6,6 +6,7 @@
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1;
 
+use super::transactions::{describe, orphans, producer};
 use super::{groups, offsets, produce, records};
 use crate::security::audit::requests::Audited;
 use crate::{Error, GaugeGuard, Session, limits};
@@ -59,6 +60,21 @@ calls! {
     fetch_offsets(FetchOffsetsRequest) -> FetchOffsetsResponse = groups::to_coordinator, Group;
     /// Describes a consumer group.
     describe_group(DescribeGroupRequest) -> DescribeGroupResponse = groups::to_coordinator, Group;
+    /// Gives a transactional id to a producer.
+    init_transactions(InitTransactionsRequest) -> InitTransactionsResponse = producer::init, Group;
+    /// Adds a consumer group's offsets to a transaction.
+    commit_transaction_offsets(CommitTransactionOffsetsRequest) -> CommitTransactionOffsetsResponse
+        = producer::commit_offsets, Group;
+    /// Commits or aborts the caller's transaction.
+    end_transaction(EndTransactionRequest) -> EndTransactionResponse = producer::end, Group;
+    /// Describes a transactional id.
+    describe_transaction(DescribeTransactionRequest) -> DescribeTransactionResponse
+        = describe::describe, Group;
+    /// Lists one page of the transactional ids that the caller may describe.
+    list_transactions(ListTransactionsRequest) -> ListTransactionsResponse = describe::list, Admin;
+    /// Lists the open transactions of a partition.
+    list_open_transactions(ListOpenTransactionsRequest) -> ListOpenTransactionsResponse
+        = orphans::list_open, Admin;
     /// Returns the cluster-wide topic defaults.
     describe_topic_defaults(DescribeTopicDefaultsRequest) -> DescribeTopicDefaultsResponse
         = Self::handle_describe_topic_defaults, Admin;
@@ -89,6 +105,11 @@ calls! {
     seek_group(SeekGroupRequest) -> SeekGroupResponse = groups::to_coordinator, Group;
     /// Deletes a consumer group that has no members.
     delete_group(DeleteGroupRequest) -> DeleteGroupResponse = groups::to_coordinator, Group;
+    /// Aborts another producer's open transaction.
+    abort_transaction(AbortTransactionRequest) -> AbortTransactionResponse = producer::abort, Admin;
+    /// Aborts a transaction that only a partition knows.
+    abort_orphaned_transaction(AbortOrphanedTransactionRequest) -> AbortOrphanedTransactionResponse
+        = orphans::abort, Admin;
     /// Creates topics.
     create_topics(CreateTopicsRequest) -> CreateTopicsResponse = Self::handle_create_topics, Admin;
     /// Adds partitions to topics.

@@ -1,12 +1,17 @@
 //! The read path. Every consumer reads through a [`Reader`], so all protocols share the same memory
 //! budget, throttling and metrics.
+//!
+//! A read-committed reader stops at the last stable offset. Kafka clients get the stored batches with
+//! a list of the aborted transactions, and skip those themselves. For all other clients, the reader
+//! replaces aborted batches and markers with batches that have no records.
 
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_raft::{Leadership, Partition, Progress, ReadError, ReadPause, Role, Watermarks};
-use tidelog_types::batch::SharedBatch;
+use tidelog_types::batch::{BatchKind, SharedBatch};
+use tidelog_types::transaction::{AbortedSet, Isolation};
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term};
 use tokio::sync::watch;
@@ -37,6 +42,8 @@ pub struct Start {
     /// The newest leader epoch that the consumer knows. A leader whose own epoch is older rejects
     /// the read.
     pub leader_epoch: Option<i32>,
+    /// Which records of transactions to read.
+    pub isolation: Isolation,
 }
 
 /// Reads the committed batches of one partition from its leader, in order.
@@ -52,6 +59,11 @@ pub struct Reader {
     changes: watch::Receiver<Watermarks>,
     /// The partition's log start offset and high watermark, as of the last read.
     view: Watermarks,
+    /// The last stable offset, as of the last read.
+    stable: Offset,
+    isolation: Isolation,
+    /// Whether the client skips markers and aborted batches itself.
+    client_filters: bool,
     next: Offset,
     until: Option<Offset>,
     /// Delays this reader's disk reads, so that they do not slow down producers' writes.
@@ -71,6 +83,8 @@ pub struct Reader {
 pub struct Fetched {
     /// Whole batches. The first may start before the offset that was asked for.
     pub batches: Vec<SharedBatch>,
+    /// The aborted transactions in `batches`, for a read-committed [`Session::polling_reader`].
+    pub aborted: AbortedSet,
     /// The memory that `batches` have reserved from the fetch budget. Drop it once they are sent.
     pub memory: Reservation,
 }
@@ -107,7 +121,7 @@ impl Session {
     /// Opens a reader for a single fetch request from a consumer that tracks its own offset.
     /// Normally this does not confirm the leadership with a quorum, because that would restart the
     /// Raft heartbeats of an idle partition. It does so only before it reports `offset` as out of
-    /// range.
+    /// range. The reader returns markers and aborted batches as they are stored.
     ///
     /// # Errors
     /// The same errors as [`Session::reader`]. Also fails if `leader_epoch` is set and is not the
@@ -118,6 +132,7 @@ impl Session {
         at: PartitionRef<'a>,
         offset: i64,
         leader_epoch: Option<i32>,
+        isolation: Isolation,
     ) -> BoxFuture<'a, Result<Reader, Error>> {
         async move {
             self.authorize(Operation::Read, Resource::Topic(at.topic))?;
@@ -132,9 +147,10 @@ impl Session {
                 // The offset is rarely out of range. Box the futures that handle this case, because
                 // they would otherwise enlarge the future of every call.
                 view = Box::pin(fresh_view(self, &cluster, &partition)).await?;
-                Box::pin(resolve(&partition, view, &Spec::Offset(offset))).await?;
+                Box::pin(resolve(&partition, view, &Spec::Offset(offset), isolation)).await?;
             }
-            Ok(Reader::at(self, cluster, replica, partition, view, next).short_lived())
+            let reader = Reader::at(self, cluster, replica, partition, view, next).short_lived();
+            Ok(Reader { isolation, client_filters: true, ..reader })
         }
         .boxed()
     }
@@ -159,11 +175,12 @@ impl Reader {
         let position = start.position.ok_or_else(|| {
             invalid("the start position is missing: set an offset, a time, earliest or latest")
         })?;
-        let next = resolve(&partition, view, &position).await?;
+        let next = resolve(&partition, view, &position, start.isolation).await?;
         if let (Spec::Offset(_), Some(epoch @ 0..)) = (position, start.previous_epoch) {
             check_history(&partition, next, epoch).await?;
         }
-        Ok(Self::at(session, cluster, replica, partition, view, next))
+        let reader = Self::at(session, cluster, replica, partition, view, next);
+        Ok(Self { isolation: start.isolation, ..reader })
     }
 
     fn at(
@@ -180,6 +197,9 @@ impl Reader {
             replica,
             leadership: partition.leadership(),
             changes: partition.watch_watermarks(),
+            stable: partition.last_stable_offset(&view),
+            isolation: Isolation::default(),
+            client_filters: false,
             partition,
             view,
             next,
@@ -202,7 +222,7 @@ impl Reader {
     /// Whether records were left unread by the last read.
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        self.next < self.view.readable
+        self.next < self.readable()
     }
 
     /// Makes the reader stop at `end`, exclusive.
@@ -222,12 +242,43 @@ impl Reader {
         self.next
     }
 
-    /// The range from the log start offset to the high watermark, as of the last read.
+    /// The range from the log start offset to the end that this reader can see, as of the last read.
     #[must_use]
     pub fn retained(&self) -> std::ops::Range<Offset> {
-        // The stored high watermark can be behind `next` if more records were committed during the
-        // last read, so take the larger of the two.
-        self.view.progress.log_start..self.view.progress.high_watermark.max(self.next)
+        let end =
+            if self.reads_committed() { self.stable.max(self.next) } else { self.high_watermark() };
+        self.view.progress.log_start..end
+    }
+
+    /// The high watermark, as of the last read.
+    #[must_use]
+    pub fn high_watermark(&self) -> Offset {
+        // More records may have been committed during the last read.
+        self.view.progress.high_watermark.max(self.next).max(self.stable)
+    }
+
+    /// The last stable offset, as of the last read.
+    #[must_use]
+    pub const fn last_stable_offset(&self) -> Offset {
+        self.stable
+    }
+
+    fn reads_committed(&self) -> bool {
+        self.isolation != Isolation::ReadUncommitted
+    }
+
+    /// The offset up to which this reader can read now.
+    fn readable(&self) -> Offset {
+        if self.reads_committed() {
+            self.view.readable.min(self.stable)
+        } else {
+            self.view.readable
+        }
+    }
+
+    fn refresh(&mut self) {
+        self.view = *self.changes.borrow_and_update();
+        self.stable = self.stable.max(self.partition.last_stable_offset(&self.view));
     }
 
     /// The partition's leader epoch.
@@ -271,13 +322,13 @@ impl Reader {
         if leadership.role != Role::Leader || !leadership.ready || self.session.core.is_stopping() {
             return Err(self.cluster.not_leader(self.replica.group));
         }
-        self.view = *self.changes.borrow_and_update();
+        self.refresh();
         let (offset, Progress { log_start, high_watermark, .. }) = (self.next, self.view.progress);
         if offset < log_start {
             return Err(read_error(&ReadError::OutOfRange { offset, log_start, high_watermark }));
         }
         self.held_until = self.throttled_until().max(self.over_quota_until());
-        if bytes_wanted == 0 || self.next >= self.view.readable || self.held_until.is_some() {
+        if bytes_wanted == 0 || self.next >= self.readable() || self.held_until.is_some() {
             return Ok(None);
         }
         let (mut fetched, next) = self.read_batches(bytes_wanted).await?;
@@ -285,7 +336,7 @@ impl Reader {
         fetched.memory.resize(bytes);
         // Ignore `bytes_min` if the read stopped at its size limit or at the reader's end offset:
         // waiting for more records would not make it larger.
-        let is_full = next < self.view.readable || self.until.is_some_and(|end| next >= end);
+        let is_full = next < self.readable() || self.until.is_some_and(|end| next >= end);
         if (bytes < bytes_min && !is_full) || bytes > bytes_max {
             return Ok(None);
         }
@@ -315,13 +366,17 @@ impl Reader {
     /// Waits until there are records or `deadline` passes. If disk reads are being throttled, also
     /// waits until the next read is allowed.
     pub(super) async fn wait_for_records(&mut self, deadline: Instant) {
-        let next = self.next;
+        self.refresh();
         // A timeout is not an error: the read is just empty.
-        let _ = timeout_at(deadline, self.changes.wait_for(|view| view.readable > next)).await;
+        while !self.is_behind()
+            && matches!(timeout_at(deadline, self.changes.changed()).await, Ok(Ok(())))
+        {
+            self.refresh();
+        }
         if let Some(until) = self.throttled_until() {
             sleep_until(until).await;
         }
-        self.view = *self.changes.borrow();
+        self.refresh();
     }
 
     fn over_quota_until(&self) -> Option<Instant> {
@@ -348,6 +403,11 @@ impl Reader {
             self.replica.read_pause.send_replace(self.pause);
         }
         let mut batches = read.map_err(|err| read_error(&err))?;
+        self.stable =
+            self.stable.max(self.partition.last_stable_offset(&self.partition.watermarks()));
+        if self.reads_committed() {
+            batches.truncate(batches.partition_point(|batch| batch.next_offset() <= self.stable));
+        }
         let mut without_batches = self.next;
         if let Some(until) = self.until
             && batches.last().is_some_and(|last| last.base_offset() >= until)
@@ -356,7 +416,36 @@ impl Reader {
             without_batches = until;
         }
         let next = batches.last().map_or(without_batches, SharedBatch::next_offset);
-        Ok((Fetched { batches, memory }, next))
+        let mut fetched = Fetched { batches, aborted: AbortedSet::default(), memory };
+        if fetched.batches.iter().any(|batch| batch.kind() != BatchKind::Plain) {
+            // Box the future, which would otherwise enlarge that of every read.
+            Box::pin(self.filter(&mut fetched)).await?;
+        }
+        Ok((fetched, next))
+    }
+
+    /// Finds the aborted transactions, and hides them and the markers unless the client does that.
+    async fn filter(&self, fetched: &mut Fetched) -> Result<(), Error> {
+        if self.reads_committed() {
+            let aborted = self.partition.aborted_among(&fetched.batches).await;
+            fetched.aborted = aborted.map_err(|err| read_error(&err))?;
+        }
+        if self.client_filters {
+            return Ok(());
+        }
+        for batch in &mut fetched.batches {
+            let is_hidden = match batch.kind() {
+                BatchKind::Plain => false,
+                BatchKind::Transactional => {
+                    fetched.aborted.contains(batch.producer_id(), batch.base_offset())
+                }
+                _ => true,
+            };
+            if is_hidden {
+                *batch = batch.clone().into_placeholder();
+            }
+        }
+        Ok(())
     }
 
     /// Moves the reader to offset `next`, and adds the delivered batches, records and bytes to the

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_raft::{Partition, Watermarks};
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term, Timestamp};
 
-use super::position::{find_time, fresh_view, read_error, serving};
+use super::position::{find_time, fresh_view, read_error, serving, visible_end};
 use super::{PartitionRef, Session};
 use crate::Error;
 use crate::auth::{Operation, Resource};
@@ -19,7 +20,7 @@ use crate::replicas::hosted::Replica;
 pub enum Lookup {
     /// The log start offset.
     Earliest,
-    /// The high watermark.
+    /// The high watermark, or the last stable offset for a read-committed consumer.
     Latest,
     /// The first record with this timestamp or a later one.
     Time(Timestamp),
@@ -51,6 +52,7 @@ impl Session {
         at: PartitionRef<'a>,
         leader_epoch: Option<i32>,
         lookup: Lookup,
+        isolation: Isolation,
     ) -> BoxFuture<'a, Result<Option<Found>, Error>> {
         async move {
             self.authorize(Operation::Describe, Resource::Topic(at.topic))?;
@@ -59,12 +61,13 @@ impl Session {
             let (_, partition) = serving_in_epoch(&cluster, group, leader_epoch)?;
             let view = fresh_view(self, &cluster, &partition).await?;
             let term = partition.leadership().borrow().term;
-            let by_time = |(offset, time)| (offset, Some(time));
+            let end = visible_end(&partition, &view, isolation);
+            let by_time = |(offset, time)| (offset < end).then_some((offset, Some(time)));
             let found = match lookup {
                 Lookup::Earliest => Some((view.progress.log_start, None)),
-                Lookup::Latest => Some((view.progress.high_watermark, None)),
-                Lookup::Time(time) => find_time(&partition, view, time).await?.map(by_time),
-                Lookup::MaxTimestamp => find_newest(&partition, view).await?.map(by_time),
+                Lookup::Latest => Some((end, None)),
+                Lookup::Time(time) => find_time(&partition, view, time).await?.and_then(by_time),
+                Lookup::MaxTimestamp => find_newest(&partition, view).await?.and_then(by_time),
                 Lookup::EpochEnd(epoch) if epoch > term => None,
                 Lookup::EpochEnd(epoch) => {
                     let end = partition.term_end(epoch).await.map_err(|err| read_error(&err))?;

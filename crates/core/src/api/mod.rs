@@ -17,10 +17,12 @@ pub(crate) mod produce;
 mod records;
 pub(crate) mod security;
 mod topics;
+pub(crate) mod transactions;
 
 use std::time::Duration;
 
 use tidelog_state::metadata::Machine;
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{BrokerId, ErrorCode, RaftGroupId};
 use tokio::time::Instant;
 
@@ -87,6 +89,14 @@ pub fn time(ms: u32, default: Duration, max: Duration, what: &str) -> Result<Dur
         return Ok(time);
     }
     Err(invalid(format!("{what} is {ms} ms, at most {} are allowed", max.as_millis())))
+}
+
+/// Validates the `isolation` field of a request.
+pub fn isolation(number: i32) -> Result<Isolation, Error> {
+    let known = tidelog_proto::v1::Isolation::try_from(number);
+    known
+        .map(Isolation::from)
+        .map_err(|_| invalid(format!("isolation is {number}, but must be 0, 1 or 2")))
 }
 
 /// Validates a request's size or count. 0 selects the default.

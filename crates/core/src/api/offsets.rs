@@ -9,14 +9,15 @@ use tidelog_proto::v1::list_offsets_result::Result as Listed;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     Error, ListOffsetsItem, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsResult,
-    ListedOffset, OffsetSpec,
+    ListedOffset, OffsetBound, OffsetSpec,
 };
 use tidelog_raft::{Partition, Watermarks};
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{BrokerId, ErrorCode, Offset, RaftGroupId, Timestamp};
 use tokio::time::{Instant, sleep};
 
-use super::position::{find_time, fresh_view, read_error, resolve, serving};
-use super::{Session, at_most, invalid};
+use super::position::{find_time, fresh_view, read_error, resolve, serving, visible_end};
+use super::{Session, at_most, invalid, isolation};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::limits;
@@ -40,6 +41,7 @@ pub(crate) async fn list(
             "only brokers may set `unconfirmed`, which skips the leader's check with its quorum",
         ));
     }
+    let isolation = isolation(request.isolation)?;
     let cluster = session.core.cluster()?;
     // Resolve concurrently, so that all unknown topics share one metadata refresh.
     let finds: Vec<_> = request.items.iter().map(|item| find(session, &cluster, item)).collect();
@@ -54,8 +56,12 @@ pub(crate) async fn list(
         stream::iter(fresh).buffer_unordered(CONCURRENCY_MAX).collect().await;
 
     let fresh = groups.into_iter().map(|group| group.and_then(|group| asked[&group].clone()));
-    let lookups: Vec<_> =
-        request.items.into_iter().zip(fresh).map(|(i, f)| listed(session, i, f)).collect();
+    let lookups: Vec<_> = request
+        .items
+        .into_iter()
+        .zip(fresh)
+        .map(|(i, f)| listed(session, i, f, isolation))
+        .collect();
     Ok(ListOffsetsResponse {
         results: stream::iter(lookups).buffered(CONCURRENCY_MAX).collect().await,
     })
@@ -69,11 +75,12 @@ pub(super) async fn find_offset(
     topic: &str,
     group: RaftGroupId,
     spec: Spec,
+    isolation: Isolation,
 ) -> Result<Offset, Error> {
     let deadline = Instant::now() + limits::LINEARIZE_TIMEOUT;
     let mut hinted = None;
     loop {
-        match ask_leader(session, cluster, topic, group, spec, hinted).await {
+        match ask_leader(session, cluster, topic, group, spec, isolation, hinted).await {
             Err(error)
                 if error.error_code() == Ok(ErrorCode::NotLeader) && Instant::now() < deadline =>
             {
@@ -96,6 +103,7 @@ async fn ask_leader(
     topic: &str,
     group: RaftGroupId,
     spec: Spec,
+    isolation: Isolation,
     hinted: Option<BrokerId>,
 ) -> Result<Offset, Error> {
     let none = || {
@@ -106,11 +114,12 @@ async fn ask_leader(
     if leader == cluster.me {
         let partition = serving(cluster, group, None)?.1;
         let view = fresh_view(session, cluster, &partition).await?;
-        return resolve(&partition, view, &spec).await;
+        return resolve(&partition, view, &spec, isolation).await;
     }
     let spec = Some(OffsetSpec { spec: Some(spec) });
     let item = ListOffsetsItem { topic: topic.to_owned(), partition: group.partition.0, spec };
-    let request = ListOffsetsRequest { items: vec![item], unconfirmed: false };
+    let isolation = tidelog_proto::v1::Isolation::from(isolation).into();
+    let request = ListOffsetsRequest { items: vec![item], unconfirmed: false, isolation };
     let response =
         cluster.forward(hinted.unwrap_or(leader.broker), &request, limits::LINEARIZE_TIMEOUT).await;
     let results = response.map_err(|err| err.or_else(|_| none()))?.results;
@@ -121,9 +130,14 @@ async fn ask_leader(
     }
 }
 
-async fn listed(session: &Session, item: ListOffsetsItem, fresh: Confirmed) -> ListOffsetsResult {
+async fn listed(
+    session: &Session,
+    item: ListOffsetsItem,
+    fresh: Confirmed,
+    isolation: Isolation,
+) -> ListOffsetsResult {
     let listed = match fresh {
-        Ok((partition, view)) => look_up(&partition, view, &item).await,
+        Ok((partition, view)) => look_up(&partition, view, &item, isolation).await,
         Err(error) => Err(session.locate(error)),
     };
     ListOffsetsResult { result: Some(listed.map_or_else(Listed::Error, Listed::Found)) }
@@ -159,24 +173,33 @@ async fn look_up(
     partition: &Partition,
     view: Watermarks,
     item: &ListOffsetsItem,
+    isolation: Isolation,
 ) -> Result<ListedOffset, Error> {
     let leader_epoch = partition.leadership().borrow().term.to_leader_epoch();
-    let high_watermark = view.progress.high_watermark;
+    let (end, mut records_end) = (visible_end(partition, &view, isolation), None);
     let missing =
         "`spec` (the position to look up) is missing: set an offset, a time, earliest or latest";
     let spec = item.spec.as_ref().and_then(|spec| spec.spec.as_ref());
     let (offset, time_ms) = match spec.ok_or_else(|| invalid(missing))? {
         spec @ Spec::Offset(_) => {
-            let offset = resolve(partition, view, spec).await?;
+            let offset = resolve(partition, view, spec, isolation).await?;
             let appended =
                 partition.append_time_at(offset).await.map_err(|err| read_error(&err))?;
             (offset, appended.map_or(-1, |time| time.0))
         }
         Spec::TimeMs(time) => {
             let found = find_time(partition, view, Timestamp(*time)).await?;
-            found.map_or((high_watermark, -1), |(offset, time)| (offset, time.0))
+            found
+                .filter(|(offset, _)| *offset < end)
+                .map_or((end, -1), |(offset, time)| (offset, time.0))
         }
-        bound => (resolve(partition, view, bound).await?, -1),
+        Spec::Bound(bound) if *bound == i32::from(OffsetBound::Latest) => {
+            let last = partition.transactions().records_end(end).max(view.progress.log_start);
+            records_end =
+                (last < end && isolation == Isolation::ReadCommitted).then_some(last.to_wire());
+            (end, -1)
+        }
+        bound => (resolve(partition, view, bound, isolation).await?, -1),
     };
-    Ok(ListedOffset { offset: offset.to_wire(), time_ms, leader_epoch })
+    Ok(ListedOffset { offset: offset.to_wire(), time_ms, leader_epoch, records_end })
 }

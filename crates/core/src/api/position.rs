@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, OffsetBound};
 use tidelog_raft::{Partition, Progress, ReadError, Watermarks};
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Timestamp};
 use tokio::time::timeout;
 
@@ -51,11 +52,24 @@ pub(super) async fn fresh_view(
     timeout(limits::LINEARIZE_TIMEOUT, fresh).await.map_err(timed_out)?
 }
 
+/// The offset at which a read with `isolation` stops.
+pub(super) fn visible_end(
+    partition: &Partition,
+    view: &Watermarks,
+    isolation: Isolation,
+) -> Offset {
+    match isolation {
+        Isolation::ReadUncommitted => view.progress.high_watermark,
+        _ => partition.last_stable_offset(view),
+    }
+}
+
 /// Resolves `spec` to an offset between the log start and the high watermark.
 pub(super) async fn resolve(
     partition: &Partition,
     view: Watermarks,
     spec: &Spec,
+    isolation: Isolation,
 ) -> Result<Offset, Error> {
     let Progress { log_start, high_watermark, .. } = view.progress;
     match spec {
@@ -69,12 +83,13 @@ pub(super) async fn resolve(
             Err(read_error(&ReadError::OutOfRange { offset, log_start, high_watermark }))
         }
         Spec::TimeMs(time) => {
+            let end = visible_end(partition, &view, isolation);
             let found = find_time(partition, view, Timestamp(*time)).await?;
-            Ok(found.map_or(high_watermark, |(offset, _)| offset))
+            Ok(found.map_or(end, |(offset, _)| offset.min(end)))
         }
         Spec::Bound(bound) => match OffsetBound::try_from(*bound) {
             Ok(OffsetBound::Earliest) => Ok(log_start),
-            Ok(OffsetBound::Latest) => Ok(high_watermark),
+            Ok(OffsetBound::Latest) => Ok(visible_end(partition, &view, isolation)),
             Ok(OffsetBound::Unspecified) | Err(_) => {
                 Err(invalid(format!("bound is {bound}, but must be earliest or latest")))
             }

@@ -104,6 +104,8 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config().clone())));
     tasks.spawn(never_fails(coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));
+    let transactions = coordinator::transactions::maintain(Arc::clone(&core), Arc::clone(&cluster));
+    tasks.spawn(never_fails(transactions));
     let journal = core.config.journal.clone();
     tasks.spawn(never_fails(journal::enable(Arc::clone(&cluster), journal)));
     let (config, env) = (core.config().clone(), core.env.clone());

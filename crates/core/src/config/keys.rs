@@ -243,6 +243,8 @@ keys! {
     "The maximum rate at which this broker sends data to new replicas, in bytes per second, or 0 for no limit. If this is below the produce rate, new replicas never catch up and reassignments never finish. If it is too high, producers and consumers see more latency."
     "replicas.rebuild_after": Span = replicas.rebuild_after in "0ms" to "365d";
     "How long a broker may be down before its replicas are rebuilt on other brokers. `0ms` disables rebuilding. If this is too short, a slow restart moves all of the broker's replicas."
+    "transactions.timeout_max": Span = transactions.timeout_max in "1s" to "7d";
+    "The longest transaction timeout that a producer may ask for, like Kafka's `transaction.max.timeout.ms`. If a producer disappears, its open transaction holds back read-committed consumers for up to its timeout."
     "groups.coordinators": u32 = groups.coordinators in "1" to "1000";
     "The number of group coordinators: the Raft groups that consumer groups are spread across. It is fixed when the first consumer group is created. With too few, busy groups share a leader. With too many, idle coordinators cost CPU."
     "kafka.auto_create_topics": bool = kafka.auto_create_topics;

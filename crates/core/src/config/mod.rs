@@ -28,7 +28,7 @@ use crate::network::ListenerName;
 pub use load::ConfigError;
 pub use reference::reference;
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
-pub use settings::{JournalConfig, KafkaConfig, Settings};
+pub use settings::{JournalConfig, KafkaConfig, Settings, TransactionsConfig};
 pub use text::{TextReader, expand_home, read_text, read_text_from};
 pub use tidelog_auth::token::TokenHash;
 pub use tls::{ClientAuth, ListenerTls, TlsConfig, TlsMode};

@@ -89,6 +89,7 @@ mod tests {
         }
         oidc.jwks_ca = Some("f".into());
         config.journal.partitions_min = 1;
+        config.transactions.timeout_max = crate::config::Span::ms(1_000);
         let mut fields = Vec::new();
         flatten("", &config.print().parse().unwrap(), &mut fields);
         fields.sort();

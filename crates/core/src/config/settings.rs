@@ -19,7 +19,7 @@ use crate::network::Endpoint;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Settings {
-    /// All keys other than the Kafka, TLS, security and journal keys.
+    /// All keys other than those of the sections below.
     pub config: Config,
     /// The keys in `listener.kafka` and `kafka`.
     pub kafka: KafkaConfig,
@@ -29,6 +29,23 @@ pub struct Settings {
     pub security: SecurityConfig,
     /// The keys in `journal`.
     pub journal: JournalConfig,
+    /// The keys in `transactions`.
+    pub transactions: TransactionsConfig,
+}
+
+/// The limits of transactions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct TransactionsConfig {
+    /// The longest transaction timeout that a producer may ask for.
+    pub timeout_max: Span,
+}
+
+impl Default for TransactionsConfig {
+    fn default() -> Self {
+        // Flink asks for one hour unless it is configured otherwise.
+        Self { timeout_max: Span::ms(3_600_000) }
+    }
 }
 
 /// The journal, which lets the small writes of many partitions share one fsync.
@@ -107,8 +124,8 @@ impl Settings {
         check::check(self)
     }
 
-    /// Formats the effective configuration as a file that [`Settings::load`] accepts. The Kafka, TLS,
-    /// security and journal sections are left out if none of their keys is set.
+    /// Formats the effective configuration as a file that [`Settings::load`] accepts. The sections
+    /// outside [`Config`] are left out if none of their keys is set.
     #[must_use]
     pub fn print(&self) -> String {
         fn section(name: &str, value: &impl Serialize) -> String {
@@ -124,6 +141,9 @@ impl Settings {
         }
         if self.journal != JournalConfig::default() {
             text += &section("journal", &self.journal);
+        }
+        if self.transactions != TransactionsConfig::default() {
+            text += &section("transactions", &self.transactions);
         }
         if self.kafka != KafkaConfig::default() {
             text += &section("kafka", &self.kafka);

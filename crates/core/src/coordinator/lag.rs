@@ -263,7 +263,9 @@ async fn fetch_bounds(
             bounds.iter().map(|bound| position.item(Spec::Bound((*bound).into())))
         });
         let mut found = list(core, cluster, leader, items.collect()).await.into_iter();
-        let mut next = || found.next().flatten().and_then(|at| Offset::from_wire(at.offset));
+        // Markers and aborted records at the end of the log are no lag.
+        let offset = |at: ListedOffset| Offset::from_wire(at.records_end.unwrap_or(at.offset));
+        let mut next = || found.next().flatten().and_then(offset);
         for position in positions {
             let (start, end) = (next(), next());
             position.retained = start.zip(end).map(|(start, end)| start..end);
@@ -303,7 +305,7 @@ pub(super) async fn list(
         return Vec::new();
     }
     let count = items.len();
-    let request = ListOffsetsRequest { items, unconfirmed: true };
+    let request = ListOffsetsRequest { items, unconfirmed: true, ..Default::default() };
     let response = if leader == cluster.me {
         let session = core.peer_session();
         let listed = timeout(REQUEST_TIMEOUT, session.list_offsets(request)).await;

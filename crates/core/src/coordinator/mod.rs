@@ -1,7 +1,8 @@
-//! Consumer group coordination on this broker.
+//! Consumer group and transaction coordination on this broker.
 //!
 //! A group's id is hashed to one coordinator, which is a partition of an internal topic. The
 //! coordinator's leader tracks heartbeats, expires members, follows topic changes and measures lag.
+//! Transactional ids are hashed to the same coordinators, see [`transactions`].
 
 mod expiry;
 mod kafka;
@@ -9,11 +10,12 @@ mod lag;
 pub(crate) mod new_partitions;
 mod resolve;
 mod sessions;
+pub(crate) mod transactions;
 
 pub(crate) use expiry::maintain;
 pub(crate) use kafka::{Delivery, KafkaMemory};
 pub(crate) use lag::{Lags, measure};
-pub(crate) use resolve::{check_pattern, resolve};
+pub(crate) use resolve::{check_pattern, compile as compile_pattern, resolve};
 pub(crate) use sessions::Sessions;
 
 use std::sync::Arc;
@@ -43,9 +45,13 @@ pub(crate) struct LocalCoordinator {
 impl Cluster {
     /// The Raft group that coordinates a consumer group. `None` until the coordinators are created.
     pub(crate) fn coordinator_of(&self, group: &GroupName) -> Option<RaftGroupId> {
+        self.coordinator_for(group.as_str())
+    }
+
+    /// Like [`Cluster::coordinator_of`], for a group id or a transactional id.
+    pub(crate) fn coordinator_for(&self, id: &str) -> Option<RaftGroupId> {
         let coordinators = coordinators(&self.machine()) as u32;
-        let number = (coordinators > 0)
-            .then(|| partition_for_key(group.as_str().as_bytes(), coordinators))?;
+        let number = (coordinators > 0).then(|| partition_for_key(id.as_bytes(), coordinators))?;
         Some(RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number)))
     }
 
@@ -61,10 +67,14 @@ impl Cluster {
 
     /// All coordinators that this broker leads.
     pub(crate) fn led_coordinators(self: &Arc<Self>) -> Vec<LocalCoordinator> {
-        let numbers = 0..coordinators(&self.machine()) as u32;
-        let id = |number| RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number));
-        numbers.filter_map(|number| self.led_coordinator(id(number))).collect()
+        coordinator_ids(&self.machine()).filter_map(|id| self.led_coordinator(id)).collect()
     }
+}
+
+/// The Raft groups of all coordinators.
+pub(crate) fn coordinator_ids(machine: &Machine) -> impl Iterator<Item = RaftGroupId> + use<> {
+    let numbers = 0..coordinators(machine) as u32;
+    numbers.map(|number| RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(number)))
 }
 
 /// The number of coordinators. It is 0 until the first call that needs one creates them.

@@ -51,17 +51,18 @@ pub(crate) fn check_pattern(pattern: &str) -> Result<(), Error> {
     if pattern.len() > limits::TOPIC_PATTERN_BYTES_MAX {
         let max = limits::TOPIC_PATTERN_BYTES_MAX;
         return rejected(format!(
-            "topic pattern has {} bytes, at most {max} are allowed",
+            "the pattern has {} bytes, at most {max} are allowed",
             pattern.len()
         ));
     }
     match compile(pattern) {
         Ok(_) => Ok(()),
-        Err(err) => rejected(format!("topic pattern is not a valid regular expression: {err}")),
+        Err(err) => rejected(format!("the pattern is not a valid regular expression: {err}")),
     }
 }
 
-fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
+/// Compiles a pattern that must match whole names.
+pub(crate) fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
     // Compile the bare pattern first: the invalid "a)|(b" would parse once wrapped in parentheses.
     RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build()?;
     RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES_MAX).build()

@@ -191,6 +191,12 @@ pub const HEARTBEAT_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long a call waits for a group coordinator to elect a leader.
 pub const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a request waits for a decided transaction to reach all its partitions and groups.
+pub const MARKERS_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The most transactional ids in one page of `ListTransactions`.
+pub const LIST_TRANSACTIONS_MAX: usize = 5_000;
+
 /// The most concurrent consumer group calls, including heartbeats and subscriptions.
 pub const GROUP_CALLS_MAX: usize = 8_192;
 

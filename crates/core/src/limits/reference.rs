@@ -10,6 +10,8 @@ use super::memory::{
 use super::*;
 use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 use tidelog_state::metadata::{ACLS_MAX, QUOTAS_MAX, TOKENS_MAX, USERS_MAX};
+use tidelog_state::partition::OPEN_TRANSACTIONS_MAX;
+use tidelog_state::transaction::{IDS_MAX, PARTICIPANTS_MAX};
 use tidelog_types::batch::{HEADERS_MAX, RECORDS_MAX};
 
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
@@ -264,6 +266,21 @@ fn rows() -> Vec<Row> {
             "offsets per consumer group request",
             GROUP_OFFSETS_MAX.to_string(),
             "`INVALID_REQUEST`",
+        ),
+        row(
+            "partitions and groups per transaction",
+            PARTICIPANTS_MAX.to_string(),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "open transactions per partition",
+            OPEN_TRANSACTIONS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`",
+        ),
+        row(
+            "transactional ids per coordinator",
+            IDS_MAX.to_string(),
+            "the id that has been idle for longest expires",
         ),
         row(
             "time that a consumer's heartbeat may wait for an assignment change",

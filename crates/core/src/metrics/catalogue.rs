@@ -90,6 +90,13 @@ families! {
         GROUP_OVERRUN: Gauge "tidelog_group_partitions_overrun" ["group", "topic"], "Partitions in which records were deleted, by retention or a trim, before the group committed them.";
         GROUP_PARTITIONS_UNKNOWN: Gauge "tidelog_group_partitions_unknown" [], "Partitions whose consumer lag is unknown, because their leader did not respond or the limit on measured partitions was reached.";
     }
+    "Transactions" {
+        TRANSACTIONAL_IDS: Gauge "tidelog_transactional_ids" [], "Transactional ids that this broker coordinates.";
+        TRANSACTIONS_UNFINISHED: Gauge "tidelog_transactions_unfinished" [], "Transactions that this broker coordinates and that are open, or decided but not yet ended in all their partitions.";
+        TRANSACTIONS: Counter "tidelog_transactions_total" ["result"], "Transactions that this broker has finished as their coordinator, by result: commit or abort.";
+        TRANSACTIONS_EXPIRED: Counter "tidelog_transactions_expired_total" [], "Transactions that this broker has aborted because they exceeded their timeout.";
+        PARTITION_OPEN_TRANSACTION_SECONDS: Gauge "tidelog_partition_open_transaction_seconds" ["topic", "partition"], "Age of the partition's oldest open transaction, which holds back read-committed consumers. The leader reports it while there is one.";
+    }
     "Partitions" {
         REPLICAS: Gauge "tidelog_replicas" [], "Replicas on this broker, including those of group coordinators.";
         REPLICAS_OUT: Gauge "tidelog_replicas_out" [], "Replicas that are offline because of corruption or a disk failure.";

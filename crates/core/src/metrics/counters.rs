@@ -105,6 +105,12 @@ pub(crate) struct Counters {
     pub(crate) produce_errors: ByCode,
     /// Batches rejected by a memory budget or a rate limit.
     pub(crate) produce_throttled: Counter,
+    /// Transactions that this broker has committed as their coordinator.
+    pub(crate) transactions_committed: Counter,
+    /// Transactions that this broker has aborted as their coordinator.
+    pub(crate) transactions_aborted: Counter,
+    /// Those of the aborted transactions that exceeded their timeout.
+    pub(crate) transactions_expired: Counter,
     /// Batches sent to consumers.
     pub(crate) fetch_batches: Counter,
     /// Records sent to consumers.

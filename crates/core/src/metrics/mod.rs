@@ -3,7 +3,7 @@
 //! - `catalogue`: every metric, with its kind, labels and help; `docs/metrics.md` is generated from
 //!   it.
 //! - `page`: the text format.
-//! - `broker`, `partitions`, `groups`, `tls`, `security`, `process`: collect the values.
+//! - `broker`, `partitions`, `groups`, `transactions`, `tls`, `security`, `process`: collect the values.
 //!
 //! Apart from those in `counters`, values are collected only when the page is scraped.
 
@@ -19,6 +19,7 @@ mod process;
 mod reference;
 mod security;
 mod tls;
+mod transactions;
 
 use crate::core::Core;
 use page::Page;
@@ -36,6 +37,7 @@ pub(crate) async fn page(core: &Core) -> String {
         broker::show_node(&mut page, core, &cluster);
         partitions::show(&mut page, &cluster).await;
         groups::show(&mut page, core, &cluster);
+        transactions::show(&mut page, core, &cluster);
     }
     process::show(&mut page);
     page.text()

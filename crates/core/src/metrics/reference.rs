@@ -46,7 +46,17 @@ fn names_follow_the_conventions_of_prometheus() {
             "{help}"
         );
         assert!(!help.contains('\n') && !help.contains('\\'), "{name}: {help}");
-        let known = ["api", "code", "topic", "partition", "group", "listener", "version", "commit"];
+        let known = [
+            "api",
+            "code",
+            "topic",
+            "partition",
+            "group",
+            "listener",
+            "version",
+            "commit",
+            "result",
+        ];
         assert!(labels.iter().all(|label| known.contains(label)), "{name}: {labels:?}");
     }
 }

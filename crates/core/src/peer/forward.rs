@@ -55,6 +55,16 @@ rpcs! {
     ListGroupsRequest -> ListGroupsResponse, "GroupService/ListGroups";
     DescribeGroupRequest -> DescribeGroupResponse, "GroupService/DescribeGroup";
     DeleteGroupRequest -> DeleteGroupResponse, "GroupService/DeleteGroup";
+    InitTransactionsRequest -> InitTransactionsResponse, "TransactionService/InitTransactions";
+    CommitTransactionOffsetsRequest -> CommitTransactionOffsetsResponse, "TransactionService/CommitTransactionOffsets";
+    EndTransactionRequest -> EndTransactionResponse, "TransactionService/EndTransaction";
+    DescribeTransactionRequest -> DescribeTransactionResponse, "TransactionService/DescribeTransaction";
+    ListTransactionsRequest -> ListTransactionsResponse, "TransactionService/ListTransactions";
+    AbortTransactionRequest -> AbortTransactionResponse, "TransactionService/AbortTransaction";
+    ListOpenTransactionsRequest -> ListOpenTransactionsResponse, "TransactionService/ListOpenTransactions";
+    AbortOrphanedTransactionRequest -> AbortOrphanedTransactionResponse, "TransactionService/AbortOrphanedTransaction";
+    EnlistRequest -> EnlistResponse, "TransactionPeerService/Enlist";
+    WriteMarkersRequest -> WriteMarkersResponse, "TransactionPeerService/WriteMarkers";
     ClusterHealthRequest -> ClusterHealthResponse, "AdminService/ClusterHealth";
     DescribeReplicasRequest -> DescribeReplicasResponse, "AdminService/DescribeReplicas";
     DescribePartitionRaftRequest -> DescribePartitionRaftResponse, "AdminService/DescribePartitionRaft";

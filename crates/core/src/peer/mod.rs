@@ -1,14 +1,15 @@
 //! Calls between brokers. This is the only part of the crate that uses gRPC.
 //!
 //! A broker sends a request to another broker through `forward`, over the pooled `connections`. It
-//! serves three services that only brokers call: `RaftService`, `controller` and `propagation`. A
-//! forwarded client request arrives at the ordinary public service on the internal listener.
+//! serves four services that only brokers call: `RaftService`, `controller`, `propagation` and
+//! `transactions`. A forwarded client request arrives at the ordinary public service on the internal listener.
 
 mod admission;
 pub(crate) mod connections;
 pub(crate) mod controller;
 pub(crate) mod forward;
 pub(crate) mod propagation;
+pub(crate) mod transactions;
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::controller_service_server::ControllerServiceServer;
 use tidelog_proto::v1::propagation_service_server::PropagationServiceServer;
 use tidelog_proto::v1::raft_service_server::{RaftServiceServer, SERVICE_NAME};
+use tidelog_proto::v1::transaction_peer_service_server::TransactionPeerServiceServer;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tonic::service::Routes;
@@ -60,6 +62,11 @@ impl Core {
             .route_service(EXCHANGE.path(), exchange)
             .route_service(&format!("/{SERVICE_NAME}/{{*method}}"), raft);
         let propagation = PropagationServiceServer::new(propagation::Propagation(Arc::clone(self)));
-        Routes::from(router).add_service(controller).add_service(propagation)
+        let transactions =
+            TransactionPeerServiceServer::new(transactions::TransactionPeer(Arc::clone(self)));
+        Routes::from(router)
+            .add_service(controller)
+            .add_service(propagation)
+            .add_service(transactions)
     }
 }

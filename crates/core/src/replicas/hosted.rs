@@ -39,6 +39,8 @@ pub(crate) struct BatchRules {
     pub(crate) batch_bytes_max: usize,
     /// Whether every record must have a key, because the topic is compacted.
     pub(crate) needs_keys: bool,
+    /// Whether an ack waits for fsync. Transactions need that, or a power loss could tear them.
+    pub(crate) is_durable: bool,
     /// Whether the leader replaces the producer's timestamps with its own time.
     pub(crate) log_append_time: bool,
     /// How far a timestamp may be behind the leader's clock, if there is a limit.

@@ -174,6 +174,7 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
             rules: BatchRules {
                 batch_bytes_max: config.batch_bytes_max as usize,
                 needs_keys: config.compaction.is_some(),
+                is_durable: config.durability == tidelog_types::Durability::Fsync,
                 log_append_time: timestamps.log_append_time,
                 timestamp_before_max_ms: timestamps.before_max_ms,
                 timestamp_after_max_ms: timestamps.after_max_ms,

@@ -96,6 +96,7 @@ impl<'a> Action<'a> {
             Resource::Cluster => (ResourceType::Cluster, CLUSTER_NAME),
             Resource::Topic(name) => (ResourceType::Topic, name),
             Resource::Group(id) => (ResourceType::Group, id),
+            Resource::TransactionalId(id) => (ResourceType::TransactionalId, id),
         };
         Self { operation, resource_type, name }
     }

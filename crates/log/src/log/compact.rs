@@ -5,19 +5,25 @@
 //! hold a superseded record or an expired tombstone. Records are removed from inside their batches
 //! and every entry stays, so the Raft log has no gaps.
 //!
+//! The records of an aborted transaction supersede nothing, and are all removed. Markers stay. If the
+//! new records include transactional ones, the pass reads ahead to their markers before it adds
+//! their keys to the map.
+//!
 //! Invariants:
 //! - Within the range that the map covers, a key's newest record is never removed, unless it is an
 //!   expired tombstone.
 //! - Segments are rewritten oldest first, and each is durable before the next. So even after a
 //!   crash, a tombstone is never removed before the records that it supersedes.
 //! - A pass only considers committed records, so a Raft truncation cannot affect them.
+//! - Below the offset that a pass has reached, aborted batches are empty.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
-use tidelog_types::batch::{self, BatchError, BatchView, Info, Keyed};
+use tidelog_types::batch::{self, BatchError, BatchKind, BatchView, Info, Keyed};
+use tidelog_types::transaction::AbortedSet;
 use tidelog_types::{LogIndex, Offset, canary};
 
 use super::Log;
@@ -90,12 +96,17 @@ struct Rule {
     end: Offset,
     /// Tombstones below this offset are removed.
     tombstones_to: Offset,
+    /// The aborted transactions among the new records. `None` until the pass meets a transaction.
+    aborted: Option<AbortedSet>,
 }
 
 #[derive(Debug)]
 enum Phase {
     /// The pass is building the map from keys to their newest offsets, and reads this entry next.
     Keys(LogIndex),
+    /// The pass is reading ahead to find the aborted transactions, and reads the entry `next`. It
+    /// continues with the keys at `resume`.
+    Markers { next: LogIndex, resume: LogIndex },
     /// The pass is about to pick the next segment: the first that starts at or after this index.
     Segment(LogIndex),
     /// The pass is checking whether the segment `closed` has any record to remove. `next` is the
@@ -109,7 +120,7 @@ enum Phase {
 
 impl Compaction {
     /// Starts a pass that compacts the log up to the offsets in `goal`, which must cover only
-    /// committed records. Records above [`Compacted::to`] and records in the active segment are
+    /// committed records outside open transactions. Records above [`Compacted::to`] and records in the active segment are
     /// kept.
     #[must_use]
     pub fn new(log: Arc<Log>, goal: Compacted, limits: CompactLimits) -> Self {
@@ -129,6 +140,7 @@ impl Compaction {
             keys_bytes: 0,
             end,
             tombstones_to: goal.tombstones_to,
+            aborted: None,
         };
         let phase = Phase::Keys(from);
         Self { log, since, rule, goal, phase, report: CompactReport::default() }
@@ -144,6 +156,7 @@ impl Compaction {
         let before = self.report.read;
         self.phase = match std::mem::replace(&mut self.phase, Phase::Over) {
             Phase::Keys(next) => self.note_keys(next, bytes)?,
+            Phase::Markers { next, resume } => self.find_markers(next, resume, bytes)?,
             Phase::Segment(from) => self.begin_segment(from)?,
             Phase::Check { closed, next } => self.check_segment(closed, next, bytes)?,
             Phase::Write(rewrite) => self.write(rewrite, bytes)?,
@@ -165,6 +178,10 @@ impl Compaction {
             if end > self.goal.to || self.rule.is_full() {
                 return Ok(Phase::Segment(LogIndex::ZERO));
             }
+            let has_transaction = || entry.body.batch_kinds().contains(&BatchKind::Transactional);
+            if end > self.rule.end && self.rule.aborted.is_none() && has_transaction() {
+                return Ok(Phase::Markers { next, resume: next });
+            }
             next = entry.header.index().next();
             if end > self.rule.end {
                 self.rule.note(&entry)?;
@@ -172,6 +189,37 @@ impl Compaction {
             }
         }
         Ok(Phase::Keys(next))
+    }
+
+    /// Reads up to the goal, and then on until every transaction below the goal has ended.
+    fn find_markers(
+        &mut self,
+        mut next: LogIndex,
+        resume: LogIndex,
+        bytes: usize,
+    ) -> Result<Phase, Error> {
+        let entries = self.load(next, self.log.log_tail().next_index(), bytes)?;
+        let aborted = self.rule.aborted.get_or_insert_default();
+        for entry in entries {
+            let (end, is_below_goal) =
+                (entry.header.next_offset(), entry.header.base_offset < self.goal.to);
+            let batches = entry.batches.iter().zip(entry.body.batch_kinds());
+            for (info, kind) in batches.filter(|_| !entry.header.void) {
+                match is_below_goal {
+                    true => aborted.observe(info.producer_id, info.base_offset, kind),
+                    false => aborted.observe_later(info.producer_id, info.base_offset, kind),
+                }
+            }
+            // Leave the rest to the next pass if the transactions take too much memory.
+            if aborted.iter().len() * KEY_BYTES > self.rule.limits.keys_bytes_max {
+                self.goal.to = self.goal.to.min(end);
+            }
+            if end >= self.goal.to && aborted.is_resolved() {
+                return Ok(Phase::Keys(resume));
+            }
+            next = entry.header.index().next();
+        }
+        Ok(Phase::Markers { next, resume })
     }
 
     fn begin_segment(&mut self, from: LogIndex) -> Result<Phase, Error> {
@@ -258,6 +306,9 @@ impl Rule {
     fn note(&mut self, entry: &Entry) -> Result<(), Error> {
         let mut added = 0;
         for (info, part) in batches(entry)? {
+            if self.is_aborted(&info, &part) && !canary!(AbortedKeysCompact) {
+                continue;
+            }
             let newest = &mut self.newest;
             each_key(&info, &part, self.limits.inflate_bytes_max, |offset, record| {
                 let Some(key) = record.key else { return };
@@ -272,6 +323,13 @@ impl Rule {
         }
         self.keys_bytes += added;
         Ok(())
+    }
+
+    /// Whether a batch belongs to an aborted transaction.
+    fn is_aborted(&self, info: &Info, part: &[u8]) -> bool {
+        let contains = |aborted: &AbortedSet| aborted.contains(info.producer_id, info.base_offset);
+        BatchKind::of(part) == BatchKind::Transactional
+            && self.aborted.as_ref().is_some_and(contains)
     }
 
     /// Whether to keep a record. Records without a key are always kept.
@@ -295,9 +353,10 @@ impl Rule {
         }
         let mut takes = false;
         for (info, part) in batches(entry)? {
+            let is_aborted = self.is_aborted(&info, &part);
             let is_decoded =
                 each_key(&info, &part, self.limits.inflate_bytes_max, |offset, record| {
-                    takes |= !self.keeps(offset, record);
+                    takes |= is_aborted || !self.keeps(offset, record);
                 });
             if !is_decoded {
                 self.keep_tombstones_from(entry.header.base_offset);
@@ -349,9 +408,9 @@ impl Rule {
         if view.is_control() {
             return Ok(None);
         }
-        let (base, mut gone) = (view.base_offset(), 0);
+        let (base, is_aborted, mut gone) = (view.base_offset(), self.is_aborted(info, part), 0);
         let left = batch::retain(part, self.limits.inflate_bytes_max, |record| {
-            let keeps = self.keeps(placed(info, base, record.offset), &record);
+            let keeps = !is_aborted && self.keeps(placed(info, base, record.offset), &record);
             gone += u64::from(!keeps);
             keeps
         });

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
+use tidelog_types::batch::BatchKind;
 
 use super::{Scanned, Segment};
 use crate::disk;
@@ -19,10 +20,14 @@ pub struct SegmentSlice {
     position: u64,
     bytes: usize,
     header: Header,
+    /// The kind of each batch, so that applying the entry needs no read. `None` if all are plain.
+    /// It is boxed to keep entries small.
+    pub(crate) kinds: Option<Box<SmallVec<[BatchKind; 1]>>>,
 }
 
 impl SegmentSlice {
     pub(crate) fn new(segment: &Arc<Segment>, entry: &Scanned) -> Self {
+        let kinds = || entry.parts.iter().map(|part| BatchKind::of(part));
         Self {
             segment: Arc::clone(segment),
             truncations: entry.truncations,
@@ -30,6 +35,9 @@ impl SegmentSlice {
             bytes: entry.envelope.table.envelope_bytes()
                 + entry.envelope.table.body_bytes() as usize,
             header: entry.envelope.header,
+            kinds: kinds()
+                .any(|kind| kind != BatchKind::Plain)
+                .then(|| Box::new(kinds().collect())),
         }
     }
 

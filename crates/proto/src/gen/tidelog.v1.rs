@@ -41,11 +41,13 @@
 ///   15 COORDINATOR_NOT_AVAILABLE    UNAVAILABLE         the group's coordinator has no leader now
 ///   16 NOT_COORDINATOR              UNAVAILABLE         another broker coordinates the group
 ///   41 NOT_CONTROLLER               UNAVAILABLE         another broker is the controller; see `leader`
+///   51 CONCURRENT_TRANSACTIONS      UNAVAILABLE         the previous transaction is still ending
 ///   56 KAFKA_STORAGE_ERROR          UNAVAILABLE         the replica's disk failed
 ///   60 REASSIGNMENT_IN_PROGRESS     UNAVAILABLE         an earlier move is not finished
 ///   74 FENCED_LEADER_EPOCH          UNAVAILABLE         only for Kafka clients
 ///   75 UNKNOWN_LEADER_EPOCH         UNAVAILABLE         only for Kafka clients
 ///   78 OFFSET_NOT_AVAILABLE         UNAVAILABLE         the leader's disk is behind its quorum
+///   88 UNSTABLE_OFFSET_COMMIT       UNAVAILABLE         only for Kafka clients
 ///   89 THROTTLING_QUOTA_EXCEEDED    RESOURCE_EXHAUSTED  the caller has used up a quota
 /// 100 UNKNOWN_TOPIC_ID             NOT_FOUND           the topic was deleted or re-created; refresh metadata
 /// 113 STALE_MEMBER_EPOCH           FAILED_PRECONDITION send a heartbeat, then commit again
@@ -85,6 +87,10 @@
 ///   45 OUT_OF_ORDER_SEQUENCE_NUMBER FAILED_PRECONDITION gap in the producer's sequence
 ///   46 DUPLICATE_SEQUENCE_NUMBER    FAILED_PRECONDITION already written; the offset is no longer known
 ///   47 INVALID_PRODUCER_EPOCH       FAILED_PRECONDITION a newer epoch fenced the producer
+///   48 INVALID_TXN_STATE            FAILED_PRECONDITION the request does not fit the transaction's state
+///   49 INVALID_PRODUCER_ID_MAPPING  FAILED_PRECONDITION the transactional id has expired
+///   50 INVALID_TRANSACTION_TIMEOUT  INVALID_ARGUMENT    transaction timeout out of range
+///   53 TRANSACTIONAL_ID_AUTHORIZATION_FAILED PERMISSION_DENIED a permission on the transactional id is missing
 ///   54 SECURITY_DISABLED            FAILED_PRECONDITION the broker's security.authorization is off
 ///   59 UNKNOWN_PRODUCER_ID          FAILED_PRECONDITION the producer expired; get a new epoch
 ///   68 NON_EMPTY_GROUP              FAILED_PRECONDITION the group has members
@@ -94,14 +100,17 @@
 ///   82 FENCED_INSTANCE_ID           FAILED_PRECONDITION another member took over the instance id
 ///   86 GROUP_SUBSCRIBED_TO_TOPIC    FAILED_PRECONDITION a member subscribes to the topic
 ///   87 INVALID_RECORD               INVALID_ARGUMENT    a record breaks the topic's rules
+///   90 PRODUCER_FENCED              FAILED_PRECONDITION another producer took over the transactional id
 ///   91 RESOURCE_NOT_FOUND           NOT_FOUND           no such user or token
 ///   92 DUPLICATE_RESOURCE           ALREADY_EXISTS      the user exists
 ///   93 UNACCEPTABLE_CREDENTIAL      INVALID_ARGUMENT    illegal user name or password
 ///   96 FEATURE_UPDATE_FAILED        FAILED_PRECONDITION the feature level cannot be set
 /// 104 INCONSISTENT_CLUSTER_ID      FAILED_PRECONDITION the request is for another cluster
+/// 105 TRANSACTIONAL_ID_NOT_FOUND   NOT_FOUND           no such transactional id
 /// 110 FENCED_MEMBER_EPOCH          FAILED_PRECONDITION the member does not own the partition
 /// 111 UNRELEASED_INSTANCE_ID       FAILED_PRECONDITION only for Kafka clients
 /// 112 UNSUPPORTED_ASSIGNOR         INVALID_ARGUMENT    only for Kafka clients
+/// 120 TRANSACTION_ABORTABLE        FAILED_PRECONDITION the transaction cannot commit; abort it
 /// 128 INVALID_REGULAR_EXPRESSION   INVALID_ARGUMENT    illegal topic pattern
 /// 1004 UNSUPPORTED                  UNIMPLEMENTED       needs a higher feature level or another build
 /// 1005 UNAUTHENTICATED              UNAUTHENTICATED     missing or wrong credentials; see security.proto
@@ -233,7 +242,7 @@ pub enum OffsetBound {
     Unspecified = 0,
     /// The log start offset: the oldest record that has not been deleted.
     Earliest = 1,
-    /// The high watermark: the offset after the last committed record.
+    /// The high watermark: the offset after the last committed record. See also Isolation.
     Latest = 2,
 }
 impl OffsetBound {
@@ -254,6 +263,43 @@ impl OffsetBound {
             "OFFSET_BOUND_UNSPECIFIED" => Some(Self::Unspecified),
             "OFFSET_BOUND_EARLIEST" => Some(Self::Earliest),
             "OFFSET_BOUND_LATEST" => Some(Self::Latest),
+            _ => None,
+        }
+    }
+}
+/// Isolation selects which records of transactions a read returns. With either value, the markers
+/// that end transactions take offsets and are not returned. A batch that is not returned arrives as a
+/// batch without records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Isolation {
+    /// The same as ISOLATION_READ_COMMITTED.
+    Unspecified = 0,
+    /// Skips the records of aborted transactions. The read stops at the last stable offset: the first
+    /// record of the oldest open transaction. That offset also takes the place of the high watermark in
+    /// the request and the response.
+    ReadCommitted = 1,
+    /// Returns the records of open and aborted transactions too.
+    ReadUncommitted = 2,
+}
+impl Isolation {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ISOLATION_UNSPECIFIED",
+            Self::ReadCommitted => "ISOLATION_READ_COMMITTED",
+            Self::ReadUncommitted => "ISOLATION_READ_UNCOMMITTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ISOLATION_UNSPECIFIED" => Some(Self::Unspecified),
+            "ISOLATION_READ_COMMITTED" => Some(Self::ReadCommitted),
+            "ISOLATION_READ_UNCOMMITTED" => Some(Self::ReadUncommitted),
             _ => None,
         }
     }
@@ -3512,6 +3558,10 @@ pub struct ProduceRequest {
     /// re-created, the batch fails with UNKNOWN_TOPIC_ID. If empty, the id is not checked.
     #[prost(string, tag = "6")]
     pub topic_id: ::prost::alloc::string::String,
+    /// Makes the batch part of a transaction, see transaction.proto. The batch must have the
+    /// transactional attribute, and the identity from TransactionService.
+    #[prost(string, tag = "7")]
+    pub transactional_id: ::prost::alloc::string::String,
 }
 /// ProduceResponse is the result of one ProduceRequest.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3620,6 +3670,9 @@ pub struct FetchOpen {
     /// OFFSET_OUT_OF_RANGE.
     #[prost(int32, optional, tag = "11")]
     pub start_epoch: ::core::option::Option<i32>,
+    /// Which records of transactions to send.
+    #[prost(enumeration = "Isolation", tag = "12")]
+    pub isolation: i32,
 }
 /// FetchUntil sets where a fetch stops. Without a value, the fetch follows the partition
 /// indefinitely.
@@ -3684,6 +3737,9 @@ pub struct ListOffsetsRequest {
     /// a quorum, so a recently deposed leader can return stale offsets.
     #[prost(bool, tag = "2")]
     pub unconfirmed: bool,
+    /// Whether lookups by time and of the latest offset stop at an open transaction.
+    #[prost(enumeration = "Isolation", tag = "3")]
+    pub isolation: i32,
 }
 /// ListOffsetsItem asks for an offset of a partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3740,6 +3796,10 @@ pub struct ListedOffset {
     /// The responding leader's epoch.
     #[prost(int32, tag = "3")]
     pub leader_epoch: i32,
+    /// For the latest offset, if only transaction markers and aborted records precede it: the offset
+    /// after the last record that a read-committed consumer gets. Measure lag up to here.
+    #[prost(int64, optional, tag = "4")]
+    pub records_end: ::core::option::Option<i64>,
 }
 /// InitProducerRequest asks for a new producer id, or for the next epoch of an existing one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3818,6 +3878,10 @@ pub struct ProduceRecordsRequest {
     /// level 6, send it only to upgraded brokers; the version of the partition's leader does not matter.
     #[prost(message, optional, tag = "5")]
     pub sequence: ::core::option::Option<ProducerSequence>,
+    /// Makes the records part of a transaction, see transaction.proto. Requires `sequence`, with the
+    /// identity from TransactionService.
+    #[prost(string, tag = "6")]
+    pub transactional_id: ::prost::alloc::string::String,
 }
 /// ProducerSequence numbers the records of an idempotent ProduceRecords call.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3883,6 +3947,9 @@ pub struct FetchRecordsRequest {
     /// How long to wait for the first record. 0 means no wait. At most 60,000.
     #[prost(uint32, tag = "6")]
     pub max_wait_ms: u32,
+    /// Which records of transactions to return.
+    #[prost(enumeration = "Isolation", tag = "7")]
+    pub isolation: i32,
 }
 /// FetchRecordsResponse carries records.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3890,8 +3957,8 @@ pub struct FetchRecordsResponse {
     /// The records, in order.
     #[prost(message, repeated, tag = "1")]
     pub records: ::prost::alloc::vec::Vec<FetchedRecord>,
-    /// The start of the next call. Use it rather than the last offset plus 1: compaction leaves gaps, so it
-    /// can advance even if there are no records.
+    /// The start of the next call. Use it rather than the last offset plus 1: compaction and transactions
+    /// leave gaps, so it can advance even if there are no records.
     #[prost(int64, tag = "2")]
     pub next_offset: i64,
     /// The high watermark: the offset after the last committed record.
@@ -4038,8 +4105,9 @@ pub mod log_service_client {
         ///
         /// Errors of a batch, besides the common ones and those listed at ProducerIdentity:
         /// CORRUPT_MESSAGE               wrong checksum or length, or the records do not decompress
-        /// INVALID_RECORD                malformed records, wrong counts or offset deltas, a transactional or
-        /// control batch, or a record without a key for a compacted topic
+        /// INVALID_RECORD                malformed records, wrong counts or offset deltas, a control batch,
+        /// a transactional batch without transactional_id or the reverse, or a
+        /// record without a key for a compacted topic
         /// INVALID_TIMESTAMP             the batch is marked with log append time
         /// MESSAGE_TOO_LARGE             above the topic's max.message.bytes, or decompresses to more than
         /// 64 MiB (16 MiB for a compacted topic)
@@ -4263,8 +4331,9 @@ pub mod log_service_server {
         ///
         /// Errors of a batch, besides the common ones and those listed at ProducerIdentity:
         /// CORRUPT_MESSAGE               wrong checksum or length, or the records do not decompress
-        /// INVALID_RECORD                malformed records, wrong counts or offset deltas, a transactional or
-        /// control batch, or a record without a key for a compacted topic
+        /// INVALID_RECORD                malformed records, wrong counts or offset deltas, a control batch,
+        /// a transactional batch without transactional_id or the reverse, or a
+        /// record without a key for a compacted topic
         /// INVALID_TIMESTAMP             the batch is marked with log append time
         /// MESSAGE_TOO_LARGE             above the topic's max.message.bytes, or decompresses to more than
         /// 64 MiB (16 MiB for a compacted topic)
@@ -5242,6 +5311,9 @@ pub struct SubscribeOpen {
     /// Initial credit, in records. The total credit is limited to 100,000.
     #[prost(uint32, tag = "4")]
     pub credit_records: u32,
+    /// Which records of transactions to send.
+    #[prost(enumeration = "Isolation", tag = "5")]
+    pub isolation: i32,
 }
 /// SubscribeCredit allows the broker to send more records.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9173,6 +9245,1184 @@ pub mod security_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.SecurityService";
     impl<T> tonic::server::NamedService for SecurityServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// InitTransactionsRequest claims a transactional id.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InitTransactionsRequest {
+    /// 1 to 255 bytes without control characters. Use the same id after a restart.
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+    /// The coordinator aborts a transaction that is open for longer. 0 means 60,000. At most the broker's
+    /// transactions.timeout_max.
+    #[prost(uint32, tag = "2")]
+    pub timeout_ms: u32,
+    /// The caller's identity, if it is recovering from an error. If another producer has taken over, the
+    /// call then fails with PRODUCER_FENCED instead of fencing that producer.
+    #[prost(message, optional, tag = "3")]
+    pub held: ::core::option::Option<ProducerIdentity>,
+    /// A random number that is the same in all retries, so that a delayed attempt cannot fence the
+    /// caller. If 0, the broker chooses one.
+    #[prost(uint64, tag = "4")]
+    pub token: u64,
+}
+/// InitTransactionsResponse carries the identity.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InitTransactionsResponse {
+    /// The identity for the first transaction.
+    #[prost(message, optional, tag = "1")]
+    pub producer: ::core::option::Option<ProducerIdentity>,
+}
+/// CommitTransactionOffsetsRequest adds offsets to a transaction.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitTransactionOffsetsRequest {
+    /// The transactional id.
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+    /// The identity for this transaction.
+    #[prost(message, optional, tag = "2")]
+    pub producer: ::core::option::Option<ProducerIdentity>,
+    /// The group, its member that has read the records, and the offsets.
+    #[prost(message, optional, tag = "3")]
+    pub commit: ::core::option::Option<CommitOffsetsRequest>,
+}
+/// CommitTransactionOffsetsResponse has one result per offset, in request order.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitTransactionOffsetsResponse {
+    /// One per offset. If any is an error, send that offset again or abort.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<CommitOffsetsResult>,
+}
+/// EndTransactionRequest decides a transaction.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndTransactionRequest {
+    /// The transactional id.
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+    /// The identity for this transaction.
+    #[prost(message, optional, tag = "2")]
+    pub producer: ::core::option::Option<ProducerIdentity>,
+    /// True to commit, and false to abort.
+    #[prost(bool, tag = "3")]
+    pub commit: bool,
+}
+/// EndTransactionResponse carries the next identity.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndTransactionResponse {
+    /// The identity for the next transaction.
+    #[prost(message, optional, tag = "1")]
+    pub producer: ::core::option::Option<ProducerIdentity>,
+}
+/// TransactionListing summarizes a transactional id.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactionListing {
+    /// The transactional id.
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+    /// The only identity that may write.
+    #[prost(message, optional, tag = "2")]
+    pub producer: ::core::option::Option<ProducerIdentity>,
+    /// The progress of the latest transaction.
+    #[prost(enumeration = "TransactionState", tag = "3")]
+    pub state: i32,
+    /// How long a transaction may stay open.
+    #[prost(uint32, tag = "4")]
+    pub timeout_ms: u32,
+    /// When the transaction began. Absent unless it is ongoing or preparing.
+    #[prost(int64, optional, tag = "5")]
+    pub start_time_ms: ::core::option::Option<i64>,
+}
+/// DescribeTransactionRequest names a transactional id.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeTransactionRequest {
+    /// The transactional id.
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+}
+/// DescribeTransactionResponse describes a transactional id.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeTransactionResponse {
+    /// The summary.
+    #[prost(message, optional, tag = "1")]
+    pub transaction: ::core::option::Option<TransactionListing>,
+    /// The partitions of the unfinished transaction that the caller may describe.
+    #[prost(message, repeated, tag = "2")]
+    pub partitions: ::prost::alloc::vec::Vec<TopicPartition>,
+    /// Its consumer groups that the caller may describe.
+    #[prost(string, repeated, tag = "3")]
+    pub group_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// ListTransactionsRequest asks for one page of transactional ids.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTransactionsRequest {
+    /// Lists the ids that sort after this one. Empty for the first page.
+    #[prost(string, tag = "1")]
+    pub after: ::prost::alloc::string::String,
+    /// If true, lists only the ids whose transaction is ongoing or preparing.
+    #[prost(bool, tag = "2")]
+    pub unfinished_only: bool,
+}
+/// ListTransactionsResponse is one page of up to 5,000 transactional ids.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTransactionsResponse {
+    /// Sorted by id.
+    #[prost(message, repeated, tag = "1")]
+    pub transactions: ::prost::alloc::vec::Vec<TransactionListing>,
+    /// The `after` of the next page, or empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
+    /// Used only between brokers: the coordinators that the response covers.
+    #[prost(uint32, repeated, tag = "3")]
+    pub led: ::prost::alloc::vec::Vec<u32>,
+}
+/// AbortTransactionRequest names a transactional id.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortTransactionRequest {
+    /// The transactional id.
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+}
+/// AbortTransactionResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortTransactionResponse {}
+/// ListOpenTransactionsRequest names a partition.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListOpenTransactionsRequest {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+}
+/// ListOpenTransactionsResponse lists the open transactions of a partition.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListOpenTransactionsResponse {
+    /// Sorted by first offset.
+    #[prost(message, repeated, tag = "1")]
+    pub transactions: ::prost::alloc::vec::Vec<OpenTransaction>,
+}
+/// OpenTransaction is a transaction that has records in a partition, and has not ended there.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenTransaction {
+    /// Its producer.
+    #[prost(message, optional, tag = "1")]
+    pub producer: ::core::option::Option<ProducerIdentity>,
+    /// The offset of its first record.
+    #[prost(int64, tag = "2")]
+    pub first_offset: i64,
+    /// When that record was appended.
+    #[prost(int64, tag = "3")]
+    pub start_time_ms: i64,
+}
+/// AbortOrphanedTransactionRequest names an open transaction of a partition.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortOrphanedTransactionRequest {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The transaction's producer id.
+    #[prost(int64, tag = "3")]
+    pub producer_id: i64,
+}
+/// AbortOrphanedTransactionResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortOrphanedTransactionResponse {}
+/// TransactionState is the progress of a transactional id's latest transaction, with Kafka's names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TransactionState {
+    /// Never sent by this version.
+    Unspecified = 0,
+    /// The producer has not begun a transaction.
+    Empty = 1,
+    /// The transaction is open.
+    Ongoing = 2,
+    /// It will commit, but has not reached all its partitions and groups.
+    PrepareCommit = 3,
+    /// It will abort, but has not reached all its partitions and groups.
+    PrepareAbort = 4,
+    /// It has committed.
+    CompleteCommit = 5,
+    /// It has aborted.
+    CompleteAbort = 6,
+}
+impl TransactionState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "TRANSACTION_STATE_UNSPECIFIED",
+            Self::Empty => "TRANSACTION_STATE_EMPTY",
+            Self::Ongoing => "TRANSACTION_STATE_ONGOING",
+            Self::PrepareCommit => "TRANSACTION_STATE_PREPARE_COMMIT",
+            Self::PrepareAbort => "TRANSACTION_STATE_PREPARE_ABORT",
+            Self::CompleteCommit => "TRANSACTION_STATE_COMPLETE_COMMIT",
+            Self::CompleteAbort => "TRANSACTION_STATE_COMPLETE_ABORT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TRANSACTION_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "TRANSACTION_STATE_EMPTY" => Some(Self::Empty),
+            "TRANSACTION_STATE_ONGOING" => Some(Self::Ongoing),
+            "TRANSACTION_STATE_PREPARE_COMMIT" => Some(Self::PrepareCommit),
+            "TRANSACTION_STATE_PREPARE_ABORT" => Some(Self::PrepareAbort),
+            "TRANSACTION_STATE_COMPLETE_COMMIT" => Some(Self::CompleteCommit),
+            "TRANSACTION_STATE_COMPLETE_ABORT" => Some(Self::CompleteAbort),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod transaction_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// TransactionService runs and inspects transactions. Any broker accepts its calls, and a retry of the
+    /// same request is always safe. The cluster must be at feature level 11.
+    ///
+    /// Besides the common errors of LogService, a producer's calls and writes can fail with:
+    /// CONCURRENT_TRANSACTIONS, COORDINATOR_NOT_AVAILABLE
+    /// retry
+    /// TRANSACTION_ABORTABLE        the transaction timed out, or an operator aborted it: abort, and begin
+    /// the next one
+    /// INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE
+    /// abort; EndTransaction then tells whether the producer can continue
+    /// INVALID_PRODUCER_ID_MAPPING  the transactional id has expired: call InitTransactions with `held`
+    /// PRODUCER_FENCED              another producer has taken over the transactional id: stop
+    #[derive(Debug, Clone)]
+    pub struct TransactionServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> TransactionServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> TransactionServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            TransactionServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// InitTransactions gives a transactional id to the caller. It fences the earlier producers of that
+        /// id, and returns once their last transaction has ended. An undecided one is aborted.
+        ///
+        /// It also fails with INVALID_TRANSACTION_TIMEOUT.
+        pub async fn init_transactions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::InitTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InitTransactionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TransactionService/InitTransactions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.TransactionService", "InitTransactions"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// CommitTransactionOffsets adds offsets to the transaction, and begins one if none is open. The
+        /// checks and errors are those of CommitOffsets. Until the transaction ends, FetchOffsets returns the
+        /// old offsets, and a new owner of the partitions does not get them in its assignment.
+        pub async fn commit_transaction_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CommitTransactionOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommitTransactionOffsetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TransactionService/CommitTransactionOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "tidelog.v1.TransactionService",
+                        "CommitTransactionOffsets",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// EndTransaction commits or aborts. Success means that the decision is on disk at a quorum. The call
+        /// also waits up to 2 s for all partitions to make the result visible.
+        pub async fn end_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EndTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EndTransactionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TransactionService/EndTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.TransactionService", "EndTransaction"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// DescribeTransaction describes a transactional id, or fails with TRANSACTIONAL_ID_NOT_FOUND.
+        pub async fn describe_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeTransactionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TransactionService/DescribeTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "tidelog.v1.TransactionService",
+                        "DescribeTransaction",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// ListTransactions lists one page of the transactional ids that the caller may describe.
+        pub async fn list_transactions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTransactionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TransactionService/ListTransactions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.TransactionService", "ListTransactions"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// AbortTransaction aborts another producer's open transaction, as its timeout would. It fails with
+        /// TRANSACTIONAL_ID_NOT_FOUND, or with INVALID_TXN_STATE if no transaction is open.
+        pub async fn abort_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AbortTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbortTransactionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TransactionService/AbortTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.TransactionService", "AbortTransaction"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// ListOpenTransactions lists the transactions that hold back the read-committed consumers of a
+        /// partition.
+        pub async fn list_open_transactions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListOpenTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListOpenTransactionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TransactionService/ListOpenTransactions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "tidelog.v1.TransactionService",
+                        "ListOpenTransactions",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// AbortOrphanedTransaction aborts a transaction that is open in a partition although no coordinator
+        /// knows it, which an unsafe recovery can cause. It fails with INVALID_TXN_STATE otherwise.
+        pub async fn abort_orphaned_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AbortOrphanedTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbortOrphanedTransactionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TransactionService/AbortOrphanedTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "tidelog.v1.TransactionService",
+                        "AbortOrphanedTransaction",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod transaction_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with TransactionServiceServer.
+    #[async_trait]
+    pub trait TransactionService: std::marker::Send + std::marker::Sync + 'static {
+        /// InitTransactions gives a transactional id to the caller. It fences the earlier producers of that
+        /// id, and returns once their last transaction has ended. An undecided one is aborted.
+        ///
+        /// It also fails with INVALID_TRANSACTION_TIMEOUT.
+        async fn init_transactions(
+            &self,
+            request: tonic::Request<super::InitTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InitTransactionsResponse>,
+            tonic::Status,
+        >;
+        /// CommitTransactionOffsets adds offsets to the transaction, and begins one if none is open. The
+        /// checks and errors are those of CommitOffsets. Until the transaction ends, FetchOffsets returns the
+        /// old offsets, and a new owner of the partitions does not get them in its assignment.
+        async fn commit_transaction_offsets(
+            &self,
+            request: tonic::Request<super::CommitTransactionOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommitTransactionOffsetsResponse>,
+            tonic::Status,
+        >;
+        /// EndTransaction commits or aborts. Success means that the decision is on disk at a quorum. The call
+        /// also waits up to 2 s for all partitions to make the result visible.
+        async fn end_transaction(
+            &self,
+            request: tonic::Request<super::EndTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EndTransactionResponse>,
+            tonic::Status,
+        >;
+        /// DescribeTransaction describes a transactional id, or fails with TRANSACTIONAL_ID_NOT_FOUND.
+        async fn describe_transaction(
+            &self,
+            request: tonic::Request<super::DescribeTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeTransactionResponse>,
+            tonic::Status,
+        >;
+        /// ListTransactions lists one page of the transactional ids that the caller may describe.
+        async fn list_transactions(
+            &self,
+            request: tonic::Request<super::ListTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTransactionsResponse>,
+            tonic::Status,
+        >;
+        /// AbortTransaction aborts another producer's open transaction, as its timeout would. It fails with
+        /// TRANSACTIONAL_ID_NOT_FOUND, or with INVALID_TXN_STATE if no transaction is open.
+        async fn abort_transaction(
+            &self,
+            request: tonic::Request<super::AbortTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbortTransactionResponse>,
+            tonic::Status,
+        >;
+        /// ListOpenTransactions lists the transactions that hold back the read-committed consumers of a
+        /// partition.
+        async fn list_open_transactions(
+            &self,
+            request: tonic::Request<super::ListOpenTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListOpenTransactionsResponse>,
+            tonic::Status,
+        >;
+        /// AbortOrphanedTransaction aborts a transaction that is open in a partition although no coordinator
+        /// knows it, which an unsafe recovery can cause. It fails with INVALID_TXN_STATE otherwise.
+        async fn abort_orphaned_transaction(
+            &self,
+            request: tonic::Request<super::AbortOrphanedTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbortOrphanedTransactionResponse>,
+            tonic::Status,
+        >;
+    }
+    /// TransactionService runs and inspects transactions. Any broker accepts its calls, and a retry of the
+    /// same request is always safe. The cluster must be at feature level 11.
+    ///
+    /// Besides the common errors of LogService, a producer's calls and writes can fail with:
+    /// CONCURRENT_TRANSACTIONS, COORDINATOR_NOT_AVAILABLE
+    /// retry
+    /// TRANSACTION_ABORTABLE        the transaction timed out, or an operator aborted it: abort, and begin
+    /// the next one
+    /// INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE
+    /// abort; EndTransaction then tells whether the producer can continue
+    /// INVALID_PRODUCER_ID_MAPPING  the transactional id has expired: call InitTransactions with `held`
+    /// PRODUCER_FENCED              another producer has taken over the transactional id: stop
+    #[derive(Debug)]
+    pub struct TransactionServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> TransactionServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for TransactionServiceServer<T>
+    where
+        T: TransactionService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.TransactionService/InitTransactions" => {
+                    #[allow(non_camel_case_types)]
+                    struct InitTransactionsSvc<T: TransactionService>(pub Arc<T>);
+                    impl<
+                        T: TransactionService,
+                    > tonic::server::UnaryService<super::InitTransactionsRequest>
+                    for InitTransactionsSvc<T> {
+                        type Response = super::InitTransactionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::InitTransactionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TransactionService>::init_transactions(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = InitTransactionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TransactionService/CommitTransactionOffsets" => {
+                    #[allow(non_camel_case_types)]
+                    struct CommitTransactionOffsetsSvc<T: TransactionService>(
+                        pub Arc<T>,
+                    );
+                    impl<
+                        T: TransactionService,
+                    > tonic::server::UnaryService<super::CommitTransactionOffsetsRequest>
+                    for CommitTransactionOffsetsSvc<T> {
+                        type Response = super::CommitTransactionOffsetsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::CommitTransactionOffsetsRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TransactionService>::commit_transaction_offsets(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CommitTransactionOffsetsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TransactionService/EndTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct EndTransactionSvc<T: TransactionService>(pub Arc<T>);
+                    impl<
+                        T: TransactionService,
+                    > tonic::server::UnaryService<super::EndTransactionRequest>
+                    for EndTransactionSvc<T> {
+                        type Response = super::EndTransactionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EndTransactionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TransactionService>::end_transaction(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EndTransactionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TransactionService/DescribeTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeTransactionSvc<T: TransactionService>(pub Arc<T>);
+                    impl<
+                        T: TransactionService,
+                    > tonic::server::UnaryService<super::DescribeTransactionRequest>
+                    for DescribeTransactionSvc<T> {
+                        type Response = super::DescribeTransactionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeTransactionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TransactionService>::describe_transaction(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeTransactionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TransactionService/ListTransactions" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTransactionsSvc<T: TransactionService>(pub Arc<T>);
+                    impl<
+                        T: TransactionService,
+                    > tonic::server::UnaryService<super::ListTransactionsRequest>
+                    for ListTransactionsSvc<T> {
+                        type Response = super::ListTransactionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTransactionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TransactionService>::list_transactions(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTransactionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TransactionService/AbortTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct AbortTransactionSvc<T: TransactionService>(pub Arc<T>);
+                    impl<
+                        T: TransactionService,
+                    > tonic::server::UnaryService<super::AbortTransactionRequest>
+                    for AbortTransactionSvc<T> {
+                        type Response = super::AbortTransactionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AbortTransactionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TransactionService>::abort_transaction(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AbortTransactionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TransactionService/ListOpenTransactions" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListOpenTransactionsSvc<T: TransactionService>(pub Arc<T>);
+                    impl<
+                        T: TransactionService,
+                    > tonic::server::UnaryService<super::ListOpenTransactionsRequest>
+                    for ListOpenTransactionsSvc<T> {
+                        type Response = super::ListOpenTransactionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListOpenTransactionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TransactionService>::list_open_transactions(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListOpenTransactionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TransactionService/AbortOrphanedTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct AbortOrphanedTransactionSvc<T: TransactionService>(
+                        pub Arc<T>,
+                    );
+                    impl<
+                        T: TransactionService,
+                    > tonic::server::UnaryService<super::AbortOrphanedTransactionRequest>
+                    for AbortOrphanedTransactionSvc<T> {
+                        type Response = super::AbortOrphanedTransactionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::AbortOrphanedTransactionRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TransactionService>::abort_orphaned_transaction(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AbortOrphanedTransactionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for TransactionServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.TransactionService";
+    impl<T> tonic::server::NamedService for TransactionServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

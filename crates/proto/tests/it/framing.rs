@@ -40,7 +40,15 @@ fn batch(bytes: usize) -> Bytes {
 fn request(bytes: usize) -> ProduceRequest {
     let (topic, topic_id) = ("orders".to_owned(), "an id".to_owned());
     let batch = batch(bytes);
-    ProduceRequest { correlation_id: 7, topic, partition: 3, batch, timeout_ms: 9, topic_id }
+    ProduceRequest {
+        correlation_id: 7,
+        topic,
+        partition: 3,
+        batch,
+        timeout_ms: 9,
+        topic_id,
+        transactional_id: String::new(),
+    }
 }
 
 /// Encodes a message with prost and the standard gRPC prefix.

@@ -24,6 +24,7 @@ use super::{Kind, Shared};
 use crate::link::read_log::LogStream;
 use crate::partition::Partition;
 use crate::partition::settings::LatestConfigs;
+use crate::store::machines::Progress;
 use crate::store::suspect::Suspect;
 use crate::throttle::Throttle;
 
@@ -109,8 +110,12 @@ impl Shared {
         configs: &LatestConfigs,
     ) {
         let Some(now) = partition.cleaned_at() else { return };
-        let state = partition.progress.borrow().compaction;
-        let to = state.due(policy, now, &closed(&partition.replica.log));
+        let Progress { compaction: state, high_watermark, .. } = *partition.progress.borrow();
+        // The records of an open transaction must not supersede anything, because it may abort.
+        let decided = partition.transactions().decided_end(high_watermark);
+        let mut closed = closed(&partition.replica.log);
+        closed.retain(|segment| segment.end <= decided);
+        let to = state.due(policy, now, &closed);
         let mature_to = match state.to_mature() {
             Some(to) => match self.has_compacted(partition, to).await {
                 ReplicaProgress::Compacted => Some(to),

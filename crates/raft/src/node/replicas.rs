@@ -86,6 +86,7 @@ impl Node {
         }
         let (progress, applied) = watch::channel(Progress::default());
         let machine = Box::new(PartitionMachine::new(progress));
+        let transactions = machine.transactions();
         let log_config = self.log_config(config.segment_bytes);
         let voters = voters.iter().copied().collect();
         let replica =
@@ -117,6 +118,7 @@ impl Node {
         let partition = Partition {
             watermarks: track_watermarks(&replica.log, applied.clone()),
             progress: applied,
+            transactions,
             replica,
             appends,
             controls,

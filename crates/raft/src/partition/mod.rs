@@ -8,6 +8,7 @@ pub(crate) mod read;
 mod retention;
 pub(crate) mod sequencing;
 pub(crate) mod settings;
+mod transactions;
 pub(crate) mod watermarks;
 
 use std::fmt;
@@ -18,13 +19,15 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tidelog_log::CacheBudget;
-use tidelog_state::partition::Command;
+use tidelog_state::partition::{Command, Transactions};
 use tidelog_types::batch::Info;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::sequencing::requests::{Append, Appended, ControlRequest, ProposeError, Reply};
+use self::sequencing::requests::{
+    Append, AppendKind, Appended, ControlRequest, ProposeError, Reply,
+};
 use self::settings::PartitionConfig;
 use self::watermarks::Watermarks;
 use crate::environment::executor::Executor;
@@ -52,6 +55,7 @@ pub struct Partition {
     /// stale, so get the current ones from `progress` and the log.
     pub(crate) watermarks: watch::Receiver<Watermarks>,
     pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) transactions: watch::Receiver<Arc<Transactions>>,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) config: Arc<Mutex<PartitionConfig>>,
     /// The wall-clock time of the last retention check. `None` if this replica was not the leader,
@@ -121,6 +125,16 @@ impl Partition {
         info: Info,
         reservation: impl fmt::Debug + Send + 'static,
     ) -> Result<PendingAppend, ProposeError> {
+        self.enqueue_as(AppendKind::Plain, batch, info, Box::new(reservation))
+    }
+
+    fn enqueue_as(
+        &self,
+        kind: AppendKind,
+        batch: Bytes,
+        info: Info,
+        reservation: Box<dyn fmt::Debug + Send>,
+    ) -> Result<PendingAppend, ProposeError> {
         match *self.space.borrow() {
             DiskSpace::Hangs => return Err(ProposeError::DiskHangs),
             space if space > DiskSpace::Enough => return Err(ProposeError::StorageFull),
@@ -129,8 +143,8 @@ impl Partition {
             _ => {}
         }
         let (reply, outcome) = oneshot::channel();
-        let reply = Reply { outcome: reply, reservation: Box::new(reservation) };
-        self.appends.try_send(Append { batch, info, reply }).map_err(|err| match err {
+        let reply = Reply { outcome: reply, reservation };
+        self.appends.try_send(Append { batch, info, kind, reply }).map_err(|err| match err {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ProposeError::NotLeader { hint: None },
         })?;

@@ -86,7 +86,7 @@ impl Partition {
         self.read_for(Some(pause), from, bytes_max).await
     }
 
-    async fn read_for(
+    pub(super) async fn read_for(
         &self,
         pause: Option<&mut ReadPause>,
         from: Offset,

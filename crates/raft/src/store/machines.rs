@@ -4,7 +4,8 @@ use std::io;
 use std::sync::{Arc, RwLock};
 
 use openraft::EntryPayload;
-use tidelog_state::{group, metadata, partition};
+use smallvec::SmallVec;
+use tidelog_state::{group, metadata, partition, transaction};
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogPosition, Offset, Term};
 use tokio::sync::watch;
@@ -39,11 +40,16 @@ impl Progress {
 pub(crate) struct PartitionMachine {
     state: partition::Machine,
     progress: watch::Sender<Progress>,
+    transactions: watch::Sender<Arc<partition::Transactions>>,
 }
 
 impl PartitionMachine {
     pub(crate) fn new(progress: watch::Sender<Progress>) -> Self {
-        Self { state: partition::Machine::new(), progress }
+        Self { state: partition::Machine::new(), progress, transactions: watch::Sender::default() }
+    }
+
+    pub(crate) fn transactions(&self) -> watch::Receiver<Arc<partition::Transactions>> {
+        self.transactions.subscribe()
     }
 }
 
@@ -53,6 +59,7 @@ impl Machine for PartitionMachine {
     }
 
     fn apply(&mut self, entry: &Entry) -> io::Result<Outcome> {
+        let mut kinds = SmallVec::new();
         let event = match &entry.payload {
             EntryPayload::Blank => partition::Event::Blank,
             EntryPayload::Membership(_) => partition::Event::Membership,
@@ -64,6 +71,7 @@ impl Machine for PartitionMachine {
             }
             EntryPayload::Normal(Proposal::Records(records)) => {
                 let header = entry.header.as_ref().expect("an applied entry came out of the log");
+                kinds = records.body.batch_kinds();
                 partition::Event::Records {
                     ordinal: header.ordinal,
                     base_offset: header.base_offset,
@@ -74,7 +82,7 @@ impl Machine for PartitionMachine {
             }
         };
         let (log_start, high_watermark) = (self.state.log_start(), self.state.high_watermark());
-        let outcome = self.state.apply(entry.position(), event);
+        let outcome = self.state.apply_with_kinds(entry.position(), event, &kinds);
         assert!(self.state.high_watermark() >= high_watermark, "the high watermark moved back");
         assert!(self.state.log_start() >= log_start, "the log start offset moved back");
         Ok(Outcome::Partition(outcome))
@@ -90,6 +98,11 @@ impl Machine for PartitionMachine {
     }
 
     fn publish(&mut self) {
+        // Publish the transactions first. A reader that saw the new high watermark with the old
+        // transactions would take the records of a new transaction for committed ones.
+        if !Arc::ptr_eq(&self.transactions.borrow(), self.state.transactions()) {
+            self.transactions.send_replace(Arc::clone(self.state.transactions()));
+        }
         let progress = Progress {
             applied: self.state.applied(),
             high_watermark: self.state.high_watermark(),
@@ -180,6 +193,11 @@ impl Machine for CoordinatorMachine {
             state.pass(entry.position());
             return Ok(Outcome::None);
         };
+        if transaction::Command::is_encoded_in(body) {
+            let command = transaction::Command::decode(body).map_err(io::Error::other)?;
+            let result = state.apply_transaction(entry.position(), &command, *append_time);
+            return Ok(Outcome::Transaction(result));
+        }
         let command = group::Command::decode(body).map_err(io::Error::other)?;
         let applied = state.apply(entry.position(), &command, *append_time);
         self.changed |= applied.changed && !command.is_commit();

@@ -6,6 +6,7 @@
 //!   2 acknowledge    5 resolve    8 delete
 //!   3 leave          6 commit     9 delete offsets
 //!  10 kafka, see `kafka/encoding.rs`
+//!  11 stage offsets  12 end transaction, see `transaction/encoding.rs` for identities and markers
 //!
 //! join        member text | instance option text | client_id text | subscription
 //!             | session_timeout_ms u32 | rebalance_timeout_ms u32
@@ -13,6 +14,8 @@
 //! topics      known   list of (name text, id u128, partitions u32), by name
 //!             matched list of (pattern text, names list of text, ascending), by pattern
 //! committer   member text | epoch u32
+//! consumer    0 | option committer, or 1 | member option text | instance option text
+//!             | generation option u32
 //! offset      topic u128 | name text | partition u32 | offset u64 | leader_epoch option i32
 //!             | metadata text
 //! partitions  list of (topic u128, partition u32), ascending
@@ -25,15 +28,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionNumber};
 use tidelog_types::{GroupName, InstanceId, MemberId, Offset, PartitionId, TopicId, TopicName};
 
 use super::encoding::{
     read_partitions, read_subscription, read_timeout, read_topics, write_partition,
     write_subscription, write_timeout, write_topics,
 };
-use super::{KafkaCommand, Subscription, Topics, kafka};
+use super::staged::{read_consumer, write_consumer};
+use super::{Consumer, KafkaCommand, Subscription, Topics, kafka};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
+use crate::transaction::{read_identity, read_marker, read_number, write_identity, write_marker};
 
 const VERSION: u8 = 1;
 
@@ -122,6 +128,27 @@ pub enum Command {
         /// What to do.
         command: KafkaCommand,
     },
+    /// Stores offsets until their transaction ends. Creates the group if necessary. The cluster must
+    /// be at feature level `transactions`.
+    StageOffsets {
+        /// The group.
+        group: GroupName,
+        /// The transaction's producer.
+        producer: ProducerIdentity,
+        /// The transaction to which its coordinator has added this group.
+        number: TransactionNumber,
+        /// The consumer that has read the records.
+        consumer: Consumer,
+        /// The offsets.
+        offsets: Vec<OffsetChange>,
+    },
+    /// Commits or discards the staged offsets of a transaction.
+    EndTransaction {
+        /// The group.
+        group: GroupName,
+        /// The transaction and its result.
+        marker: Marker,
+    },
 }
 
 /// The identity and settings that a member sends when it joins.
@@ -199,7 +226,9 @@ impl Command {
             | Self::Seek { group, .. }
             | Self::Delete { group }
             | Self::DeleteOffsets { group, .. }
-            | Self::Kafka { group, .. } => group,
+            | Self::Kafka { group, .. }
+            | Self::StageOffsets { group, .. }
+            | Self::EndTransaction { group, .. } => group,
         }
     }
 
@@ -209,14 +238,19 @@ impl Command {
     pub const fn is_commit(&self) -> bool {
         matches!(
             self,
-            Self::Commit { .. } | Self::Kafka { command: KafkaCommand::Commit { .. }, .. }
+            Self::Commit { .. }
+                | Self::StageOffsets { .. }
+                | Self::Kafka { command: KafkaCommand::Commit { .. }, .. }
         )
     }
 
     /// Whether the command creates the group if it doesn't exist.
     pub(super) const fn creates_group(&self) -> bool {
         match self {
-            Self::Join { .. } | Self::Commit { committer: None, .. } | Self::Seek { .. } => true,
+            Self::Join { .. }
+            | Self::Commit { committer: None, .. }
+            | Self::Seek { .. }
+            | Self::StageOffsets { .. } => true,
             Self::Kafka { command, .. } => command.creates_group(),
             _ => false,
         }
@@ -234,6 +268,8 @@ impl Command {
             Self::Delete { .. } => 8,
             Self::DeleteOffsets { .. } => 9,
             Self::Kafka { .. } => 10,
+            Self::StageOffsets { .. } => 11,
+            Self::EndTransaction { .. } => 12,
         }
     }
 }
@@ -270,6 +306,13 @@ fn write_body(writer: &mut Writer, command: &Command) {
             writer.list(partitions.iter(), write_partition);
         }
         Command::Kafka { group: _, command } => kafka::write_command(writer, command),
+        Command::StageOffsets { group: _, producer, number, consumer, offsets } => {
+            write_identity(writer, *producer);
+            writer.u32(number.get());
+            write_consumer(writer, consumer);
+            writer.list(offsets.iter(), write_offset);
+        }
+        Command::EndTransaction { group: _, marker } => write_marker(writer, marker),
     }
 }
 
@@ -296,6 +339,14 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
         8 => Command::Delete { group },
         9 => Command::DeleteOffsets { group, partitions: read_partitions(reader)? },
         10 => Command::Kafka { group, command: kafka::read_command(reader)? },
+        11 => Command::StageOffsets {
+            group,
+            producer: read_identity(reader)?,
+            number: read_number(reader)?,
+            consumer: read_consumer(reader)?,
+            offsets: reader.list(read_offset)?,
+        },
+        12 => Command::EndTransaction { group, marker: read_marker(reader)? },
         _ => return Err(reader.malformed()),
     })
 }

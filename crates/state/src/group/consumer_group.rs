@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tidelog_types::{MemberId, PartitionId, Timestamp, TopicId, TopicName};
+use tidelog_types::{MemberId, PartitionId, ProducerId, Timestamp, TopicId, TopicName};
 
 use super::kafka::Protocol;
+use super::staged::Staged;
 use super::{Committed, MEMBERS_MAX, Member, Partition, Phase, Topics};
 
 /// The state of a consumer group.
@@ -40,6 +41,8 @@ pub struct Group {
     pub(super) offsets: BTreeMap<Partition, Committed>,
     pub(super) seek: Option<LastSeek>,
     pub(super) protocol: Protocol,
+    /// The offsets of open transactions.
+    pub(super) staged: BTreeMap<ProducerId, Staged>,
 }
 
 /// A partition that its owner has been asked to release.

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tidelog_types::transaction::{ProducerIdentity, TransactionNumber};
 use tidelog_types::{ErrorCode, GroupName, LogPosition, Timestamp};
 
 use super::{Command, Group, Outcome, Rejection};
 use crate::DecodeError;
+use crate::transaction::{self, Ended, Table};
 
 /// The maximum number of consumer groups per coordinator.
 pub const GROUPS_MAX: usize = 10_000;
@@ -16,7 +18,8 @@ pub const GROUPS_MAX: usize = 10_000;
 pub struct Applied {
     /// The response for the proposer.
     pub reply: Result<Outcome, Rejection>,
-    /// Whether the command changed the consumer group.
+    /// Whether the command changed the consumer group. The end of a transaction counts only if a
+    /// member was waiting for it.
     pub changed: bool,
 }
 
@@ -35,6 +38,10 @@ pub struct Machine {
     /// The highest group epoch of any deleted group. New groups start at this epoch, so that a
     /// re-created group never reuses the epochs of its predecessor.
     pub(super) retired_epoch: u32,
+    /// The transactional ids that this coordinator is responsible for.
+    pub(super) transactions: Table,
+    /// The transactions whose markers the groups have received.
+    pub(super) ended: Ended,
 }
 
 impl Machine {
@@ -71,6 +78,29 @@ impl Machine {
             Ok((outcome, changed)) => Applied { reply: Ok(outcome), changed },
             Err(rejection) => Applied { reply: Err(rejection), changed: false },
         }
+    }
+
+    /// Applies the committed transaction command at `position`.
+    ///
+    /// # Errors
+    /// If the command is rejected, in which case only the position advances.
+    ///
+    /// # Panics
+    /// If `position` doesn't directly follow the last applied entry.
+    pub fn apply_transaction(
+        &mut self,
+        position: LogPosition,
+        command: &transaction::Command,
+        append_time: Timestamp,
+    ) -> Result<transaction::Outcome, Rejection> {
+        self.pass(position);
+        self.transactions.apply(command, append_time)
+    }
+
+    /// The transactional ids that this coordinator is responsible for.
+    #[must_use]
+    pub const fn transactions(&self) -> &Table {
+        &self.transactions
     }
 
     /// The last applied entry.
@@ -112,8 +142,13 @@ impl Machine {
     ) -> Result<(Outcome, bool), Rejection> {
         let name = command.group();
         self.check_group(command)?;
-        if matches!(command, Command::Delete { .. }) {
-            return self.delete(name).map(done);
+        match command {
+            Command::Delete { .. } => return self.delete(name).map(done),
+            Command::StageOffsets { producer, number, .. } => {
+                self.check_open(*producer, *number)?
+            }
+            Command::EndTransaction { marker, .. } => self.ended.record(marker),
+            _ => {}
         }
         self.with_group(name, |group| match command {
             Command::Join { join, topics, .. } => group.join(join, topics, now).map(done),
@@ -137,7 +172,24 @@ impl Machine {
             Command::Delete { .. } => unreachable!("handled above"),
             Command::DeleteOffsets { partitions, .. } => group.delete_offsets(partitions).map(done),
             Command::Kafka { command, .. } => group.apply_kafka(command, now),
+            Command::StageOffsets { producer, number, consumer, offsets, .. } => {
+                Ok((group.stage((producer.id, *number), consumer, offsets, now)?, true))
+            }
+            Command::EndTransaction { marker, .. } => Ok(done(group.end_transaction(marker, now))),
         })
+    }
+
+    /// Rejects offsets that their transaction's marker has overtaken. They would never be resolved.
+    fn check_open(
+        &self,
+        producer: ProducerIdentity,
+        number: TransactionNumber,
+    ) -> Result<(), Rejection> {
+        if !self.ended.is_fenced(producer) && !self.ended.contains(producer.id, number) {
+            return Ok(());
+        }
+        let message = "the transaction ended while its offsets were being stored: retry";
+        Err(Rejection::new(ErrorCode::ConcurrentTransactions, message))
     }
 
     /// Checks a command for a group that doesn't exist. Rejects it if it deletes the group or its

@@ -46,6 +46,12 @@
 //! [`Member`] like any other. Members that use the classic protocol form a [`ClassicGroup`]. It has
 //! its own rebalance logic, but stores its offsets in the same way as other groups.
 //!
+//! # Transactions
+//!
+//! The offsets of a transaction wait in the group from [`Command::StageOffsets`] until
+//! [`Command::EndTransaction`]. The machine also holds the coordinator's
+//! [`transaction::Table`](crate::transaction::Table).
+//!
 //! # Differences from Kafka
 //!
 //! - Kafka's coordinator computes changes on the leader and logs the results. Here the log holds
@@ -70,6 +76,7 @@ mod offsets;
 mod outcome;
 mod reconcile;
 mod snapshot;
+mod staged;
 mod topics;
 
 use tidelog_types::{PartitionId, TopicId};
@@ -90,6 +97,7 @@ pub use membership::{
 pub use offsets::{Committed, OFFSET_METADATA_BYTES_MAX, OFFSETS_MAX};
 pub use outcome::{Outcome, Rejection};
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
+pub use staged::Consumer;
 pub use topics::Topics;
 
 #[allow(deprecated, reason = "keeps the old paths working")]

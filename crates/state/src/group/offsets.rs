@@ -79,6 +79,9 @@ impl Group {
         if affected.any(|owner| self.kafka_consumer(owner.as_str()).is_some()) {
             return Err(kafka_members_running());
         }
+        // An open transaction must not undo the reset when it commits.
+        let reset: BTreeSet<_> = offsets.iter().map(OffsetChange::key).collect();
+        self.discard_staged(|_, partition| reset.contains(partition));
         let mut before = Vec::with_capacity(offsets.len());
         let mut step = Step::begin(self, now);
         for change in offsets {
@@ -107,13 +110,14 @@ impl Group {
                 return Err(Rejection::new(ErrorCode::GroupSubscribedToTopic, message));
             }
         }
+        self.discard_staged(|_, partition| partitions.contains(partition));
         let before = self.offsets.len();
         self.offsets.retain(|key, _| !partitions.contains(key));
         self.prune_names();
         Ok(self.offsets.len() < before)
     }
 
-    fn check_committer(
+    pub(super) fn check_committer(
         &self,
         committer: Option<&Committer>,
         partition: Partition,
@@ -153,7 +157,7 @@ impl Group {
     }
 
     /// The partition's committed offset, if it is higher than the one in `change`.
-    fn higher(&self, change: &OffsetChange) -> Option<&Committed> {
+    pub(super) fn higher(&self, change: &OffsetChange) -> Option<&Committed> {
         self.offsets.get(&change.key()).filter(|stored| stored.offset > change.offset)
     }
 

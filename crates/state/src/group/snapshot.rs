@@ -1,11 +1,11 @@
 //! The snapshot format of a coordinator.
 //!
 //! ```text
-//! version u8 = 1 or 2
+//! version u8 = 1, 2 or 3
 //! applied      option (term u64, index u64)
 //! retired_epoch u32
 //! groups       list, by id, of (id text, epoch u32, topics, names, members, offsets, seek,
-//!              protocol)
+//!              protocol, staged)
 //!   topics     as in a command
 //!   names      list of (topic u128, name text), by topic
 //!   members    list, by id, of (id text, instance option text, client_id text, subscription,
@@ -16,11 +16,16 @@
 //!   offsets    list of (topic u128, partition u32, committed), ascending
 //!   committed  offset u64 | leader_epoch option i32 | metadata text | time i64
 //!   seek       option (token u128, before list of option committed)
-//!   protocol   only in version 2, see `kafka/snapshot.rs`
+//!   protocol   since version 2, see `kafka/snapshot.rs`
+//!   staged     since version 3: list, by producer, of (producer i64, number u32, list of (offset
+//!              as in a command, may_decrease u8, epoch u32))
+//! since version 3:
+//! table        see `transaction/encoding.rs`
+//! ended        list of (producer i64, epoch i16, number u32, order u64), by producer
 //! ```
 //!
-//! Version 2 is written only while some group has state left by Kafka clients. Otherwise version 1
-//! is written, so that older brokers can still read the snapshots during an upgrade.
+//! Version 3 is written only if there is state from transactions, and version 2 only if there is
+//! state from Kafka clients. So older brokers can still read the snapshots during an upgrade.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,28 +39,47 @@ use super::encoding::{
 };
 use super::kafka::Protocol;
 use super::kafka::snapshot::{read_protocol, write_protocol};
+use super::staged::{read_staged, write_staged};
 use super::{
     Committed, GROUPS_MAX, Group, Machine, Member, OFFSET_METADATA_BYTES_MAX, Ownership, Partition,
     REPLACED_MAX,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
+use crate::transaction::{Ended, Table};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 2;
+pub const VERSION: u8 = 3;
+
+/// The lowest version that can hold the machine's state.
+fn version(machine: &Machine) -> u8 {
+    let groups = || machine.groups.values();
+    let has_staged = groups().any(|group| !group.staged.is_empty());
+    if has_staged || !machine.transactions.is_empty() || !machine.ended.is_empty() {
+        return 3;
+    }
+    if groups().any(|group| group.protocol != Protocol::Native) { 2 } else { 1 }
+}
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
-    let has_kafka_state = machine.groups.values().any(|group| group.protocol != Protocol::Native);
-    let mut writer = Writer::new(if has_kafka_state { VERSION } else { 1 });
+    let version = version(machine);
+    let mut writer = Writer::new(version);
     writer.option(machine.applied, Writer::position);
     writer.u32(machine.retired_epoch);
     writer.list(machine.groups.iter(), |writer, (name, group)| {
         writer.text(name.as_str());
         write_group(writer, group);
-        if has_kafka_state {
+        if version >= 2 {
             write_protocol(writer, &group.protocol);
         }
+        if version >= 3 {
+            write_staged(writer, &group.staged);
+        }
     });
+    if version >= 3 {
+        machine.transactions.write(&mut writer);
+        machine.ended.write(&mut writer);
+    }
     writer.finish()
 }
 
@@ -65,6 +89,10 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     let retired_epoch = reader.u32()?;
     let groups: BTreeMap<GroupName, _> =
         reader.ascending_by_key(|reader| Ok((reader.parse()?, Arc::new(read_group(reader)?))))?;
+    let (transactions, ended) = match reader.version() {
+        3.. => (Table::read(&mut reader)?, Ended::read(&mut reader)?),
+        _ => Default::default(),
+    };
     let malformed = reader.malformed();
     reader.finish()?;
     if groups.len() > GROUPS_MAX
@@ -72,7 +100,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     {
         return Err(malformed);
     }
-    Ok(Machine { applied, groups, retired_epoch })
+    Ok(Machine { applied, groups, retired_epoch, transactions, ended })
 }
 
 fn write_group(writer: &mut Writer, group: &Group) {
@@ -112,7 +140,8 @@ fn read_group(reader: &mut Reader<'_>) -> Result<Group, DecodeError> {
         Ok(LastSeek { token, before: reader.list(|reader| reader.option(read_committed))? })
     })?;
     let protocol = if reader.version() >= 2 { read_protocol(reader)? } else { Protocol::Native };
-    Ok(Group { epoch, members, topics, names, revocations, offsets, seek, protocol })
+    let staged = if reader.version() >= 3 { read_staged(reader)? } else { BTreeMap::new() };
+    Ok(Group { epoch, members, topics, names, revocations, offsets, seek, protocol, staged })
 }
 
 fn write_member(

@@ -1,12 +1,17 @@
 //! The replicated state of one partition.
 
+use std::sync::Arc;
+
 use smallvec::SmallVec;
+use tidelog_types::batch::BatchKind;
+use tidelog_types::transaction::{Marker, ProducerIdentity};
 use tidelog_types::{LogPosition, Offset, Term, Timestamp, batch};
 
 use super::epochs::Epochs;
 use super::producers::{BatchId, Limits, ProducerTable};
-use super::{Command, Compaction, Event, Outcome};
+use super::{Command, Compaction, Event, Outcome, Transactions};
 use crate::DecodeError;
+use crate::transaction::Ended;
 
 /// The state of a partition, built by applying its log.
 ///
@@ -26,6 +31,9 @@ pub struct Machine {
     pub(super) epochs: Epochs,
     pub(super) producers: ProducerTable,
     pub(super) compaction: Compaction,
+    /// Shared with readers, and copied when it changes.
+    pub(super) transactions: Arc<Transactions>,
+    pub(super) ended: Ended,
 }
 
 impl Default for Machine {
@@ -51,16 +59,31 @@ impl Machine {
             epochs: Epochs::default(),
             producers: ProducerTable::new(limits),
             compaction: Compaction::default(),
+            transactions: Arc::default(),
+            ended: Ended::default(),
         }
     }
 
-    /// Applies the committed entry at `position`.
+    /// Applies the committed entry at `position`, which has no transactional batch or marker.
     ///
     /// # Panics
     /// If the entry doesn't directly follow the last applied entry, or its base offset or its
     /// sequence number within the term is not the expected one. The log and the state machine then
     /// disagree, and continuing would corrupt the partition.
     pub fn apply(&mut self, position: LogPosition, event: Event<'_>) -> Outcome {
+        self.apply_with_kinds(position, event, &[])
+    }
+
+    /// Like [`Machine::apply`], for any entry. `kinds` has the kind of each of its batches.
+    ///
+    /// # Panics
+    /// As for [`Machine::apply`].
+    pub fn apply_with_kinds(
+        &mut self,
+        position: LogPosition,
+        event: Event<'_>,
+        kinds: &[BatchKind],
+    ) -> Outcome {
         self.advance(position);
         let log_start = self.log_start;
         let outcome = match event {
@@ -78,7 +101,7 @@ impl Machine {
                     self.ordinal_next
                 );
                 self.raise_time(append_time);
-                if void { Outcome::Void } else { self.append(append_time, batches) }
+                if void { Outcome::Void } else { self.append(append_time, batches, kinds) }
             }
             Event::Command { append_time, command: Command::Trim { to } } => {
                 self.raise_time(append_time);
@@ -86,7 +109,8 @@ impl Machine {
             }
             Event::Command { append_time, command: Command::Compact(goal) } => {
                 self.raise_time(append_time);
-                self.compaction.apply(goal, self.high_watermark, self.append_time);
+                let decided = self.transactions.decided_end(self.high_watermark);
+                self.compaction.apply(goal, decided.max(self.compaction.to), self.append_time);
                 Outcome::None
             }
         };
@@ -152,6 +176,12 @@ impl Machine {
         self.compaction
     }
 
+    /// The open and the aborted transactions.
+    #[must_use]
+    pub const fn transactions(&self) -> &Arc<Transactions> {
+        &self.transactions
+    }
+
     /// The number of idempotent producers that the partition tracks.
     #[must_use]
     pub fn producers(&self) -> usize {
@@ -188,23 +218,54 @@ impl Machine {
         self.append_time = self.append_time.max(append_time);
     }
 
-    fn append(&mut self, append_time: Timestamp, batches: &[batch::Info]) -> Outcome {
+    fn append(
+        &mut self,
+        append_time: Timestamp,
+        batches: &[batch::Info],
+        kinds: &[BatchKind],
+    ) -> Outcome {
         let mut base_offsets = SmallVec::with_capacity(batches.len());
-        for batch in batches {
+        for (index, batch) in batches.iter().enumerate() {
             let base_offset = self.high_watermark;
-            if let Some(batch_id) = BatchId::of(batch) {
-                self.producers.append(batch_id, base_offset, append_time);
-            }
             self.high_watermark = base_offset.plus(u64::from(batch.count));
+            let kind = kinds.get(index).copied().unwrap_or(BatchKind::Plain);
+            self.track(batch, kind, base_offset, append_time);
             base_offsets.push(base_offset);
         }
         self.ordinal_next += 1;
         Outcome::Appended { base_offsets, append_time }
     }
 
+    /// Updates the producers and the transactions for the last batch, which starts at `offset`.
+    fn track(&mut self, batch: &batch::Info, kind: BatchKind, offset: Offset, now: Timestamp) {
+        let producer = ProducerIdentity::new(batch.producer_id, batch.producer_epoch);
+        if let BatchKind::Marker { result, number } = kind {
+            let marker = Marker::new(producer, number, result);
+            Arc::make_mut(&mut self.transactions).end(&marker, offset);
+            self.ended.record(&marker);
+            return self.producers.end_transaction(producer, now);
+        }
+        if let Some(batch_id) = BatchId::of(batch) {
+            self.producers.append(batch_id, offset, now);
+        }
+        if kind == BatchKind::Transactional {
+            Arc::make_mut(&mut self.transactions).append(
+                producer,
+                offset,
+                self.high_watermark,
+                now,
+            );
+        } else if self.transactions.ends_with_transaction() {
+            Arc::make_mut(&mut self.transactions).append_plain();
+        }
+    }
+
     fn trim(&mut self, to: Offset) -> Outcome {
         self.log_start = to.clamp(self.log_start, self.high_watermark);
         self.epochs.trim(self.log_start);
+        if self.transactions.aborted().starts_below(self.log_start) {
+            Arc::make_mut(&mut self.transactions).trim(self.log_start);
+        }
         Outcome::Trimmed { log_start: self.log_start }
     }
 }

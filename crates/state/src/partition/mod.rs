@@ -27,12 +27,19 @@
 //!
 //! # Idempotent producers
 //!
-//! Deduplication follows KIP-98, without transactions. A batch carries a producer id, an epoch and
+//! Deduplication follows KIP-98. A batch carries a producer id, an epoch and
 //! a sequence number, and the partition remembers the last five batches of each producer. That
 //! table is replicated state, so it survives restarts and leader changes. The sequencer checks a
 //! batch against the table plus the batches in flight. Unlike in Kafka, the table is bounded
 //! ([`PRODUCERS_MAX`]). If it is full of producers that could still retry, a new producer is
 //! rejected, because evicting one could duplicate records.
+//!
+//! # Transactions
+//!
+//! A transactional batch opens or continues its producer's transaction, and a marker ends it. The
+//! machine tracks the open and the aborted ones in [`Transactions`], which tells readers where to
+//! stop and what to skip. The sequencer lets a batch open a transaction only with a number from the
+//! coordinator whose marker has not arrived yet, see [`transaction`](crate::transaction).
 //!
 //! # Ordinals
 //!
@@ -50,6 +57,7 @@
 //!
 //! The invariants are listed on [`Machine`], [`Sequencer`] and [`Compaction`].
 
+mod aborted;
 mod command;
 mod compaction;
 mod decision;
@@ -65,7 +73,10 @@ mod snapshot;
 #[cfg(test)]
 mod test_batch;
 mod time_guard;
+mod transaction_gate;
+mod transactions;
 
+pub use aborted::{ABORTED_INDEX_MAX, AbortedIndex};
 pub use command::Command;
 pub use compaction::{Closed, Compaction, CompactionPolicy, Goal, Mature};
 pub use decision::{
@@ -77,6 +88,8 @@ pub use producers::{BATCHES_REMEMBERED, PRODUCER_EXPIRY_MS, PRODUCER_KEPT_MS_MIN
 pub use sequencer::Sequencer;
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use time_guard::{CLOCK_STEP_MS_MAX, ClockJump};
+pub use transaction_gate::OPEN_TRANSACTIONS_MAX;
+pub use transactions::{OpenTransaction, Transactions};
 
 #[allow(deprecated, reason = "keeps the old paths working")]
 pub use crate::deprecated::{Answer, BatchAnswer};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use tidelog_types::transaction::ProducerIdentity;
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp, batch};
 
 /// The number of batches remembered per producer, as in Kafka. A producer must not have more in
@@ -187,6 +188,18 @@ impl ProducerTable {
         while self.producers.len() > self.limits.producers_max as usize {
             self.forget_oldest();
         }
+    }
+
+    /// Records a marker. The producer no longer retries its batches, so a full table may evict it
+    /// at once. Otherwise, producers that each run one transaction would fill the table.
+    pub(super) fn end_transaction(&mut self, marked: ProducerIdentity, now: Timestamp) {
+        // After a marker with a higher epoch, the next batch starts at sequence 0 anyway.
+        let kept = self.remove(marked.id).filter(|producer| producer.epoch >= marked.epoch);
+        let Some(mut producer) = kept else { return };
+        let evictable = Timestamp(now.0.saturating_sub(PRODUCER_KEPT_MS_MIN));
+        let last = producer.batches.back_mut().expect("a producer has at least one batch");
+        last.append_time = last.append_time.min(evictable);
+        self.insert(marked.id, producer);
     }
 
     /// Adds a producer that is not in the table.

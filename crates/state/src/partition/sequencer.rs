@@ -21,6 +21,7 @@
 use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
+use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionNumber};
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Term, Timestamp, batch, canary};
 
 use super::overlay::Overlay;
@@ -28,6 +29,7 @@ use super::producers::{
     BatchId, BatchMetadata, PRODUCER_KEPT_MS_MIN, ProducerTable, SequenceCheck, check_sequence,
 };
 use super::time_guard::TimeGuard;
+use super::transaction_gate::TransactionGate;
 use super::{
     BatchOutcome, BatchResult, ClockJump, Decision, Machine, Outcome, Sealed, Settlement,
     StartError, State, Ticket,
@@ -38,6 +40,8 @@ use super::{
 struct Pending {
     ticket: Ticket,
     batch_id: Option<BatchId>,
+    /// The producer whose transaction the batch ends, if it is a marker.
+    marked: Option<ProducerIdentity>,
 }
 
 impl Pending {
@@ -71,6 +75,7 @@ pub struct Sequencer {
     state: State,
     producers: ProducerTable,
     overlay: Overlay,
+    transactions: TransactionGate,
     open: Vec<Pending>,
     in_flight: BTreeMap<u64, Entry>,
     ordinal_next: u64,
@@ -102,6 +107,7 @@ impl Sequencer {
             state: State::Running,
             producers,
             overlay: Overlay::default(),
+            transactions: TransactionGate::of(machine),
             open: Vec::new(),
             in_flight: BTreeMap::new(),
             ordinal_next: machine.ordinal_next(),
@@ -147,9 +153,51 @@ impl Sequencer {
         }
         let batch_id = BatchId::of(batch);
         match batch_id.map_or(Ok(()), |batch_id| self.check(&batch_id, now)) {
-            Ok(()) => Decision::Append { ticket: self.accept(batch_id) },
+            Ok(()) if self.transactions.is_open(batch.producer_id) => {
+                Decision::Reject(ErrorCode::InvalidTxnState)
+            }
+            Ok(()) => Decision::Append { ticket: self.accept(batch_id, None) },
             Err(decision) => decision,
         }
+    }
+
+    /// Like [`Sequencer::offer`], for a transactional batch. The batch can open a transaction only
+    /// with the `number` under which the coordinator has added this partition to it.
+    /// [`Decision::Hold`] also means that the caller must ask the coordinator again.
+    pub fn offer_transactional(
+        &mut self,
+        batch: &batch::Info,
+        number: Option<TransactionNumber>,
+        now: Timestamp,
+    ) -> Decision {
+        if self.state != State::Running {
+            return Decision::Hold;
+        }
+        let Some(batch_id) = BatchId::of(batch) else {
+            return Decision::Reject(ErrorCode::InvalidRecord);
+        };
+        let producer = ProducerIdentity::new(batch_id.producer, batch_id.epoch);
+        let checked = match self.check(&batch_id, now) {
+            Err(retry @ (Decision::Duplicate { .. } | Decision::InFlight { .. })) => Err(retry),
+            in_sequence => self.transactions.check_batch(producer, number).and(in_sequence),
+        };
+        checked.err().unwrap_or_else(|| {
+            self.transactions.accept_batch(producer);
+            Decision::Append { ticket: self.accept(Some(batch_id), None) }
+        })
+    }
+
+    /// Decides whether to append a marker. For one that the log already has, the result is a
+    /// [`Decision::Duplicate`] without a meaningful position.
+    pub fn offer_marker(&mut self, marker: &Marker) -> Decision {
+        if self.state != State::Running {
+            return Decision::Hold;
+        }
+        self.transactions.check_marker(marker).err().unwrap_or_else(|| {
+            let ticket = self.accept(None, Some(marker.producer));
+            self.transactions.accept_marker(marker, ticket);
+            Decision::Append { ticket }
+        })
     }
 
     /// The producer's latest epoch and next expected sequence number, counting the batches in
@@ -233,6 +281,7 @@ impl Sequencer {
         self.check_restart(machine).inspect_err(|_| self.state = State::Ended)?;
         self.producers = machine.producers.clone();
         self.overlay.clear();
+        self.transactions = TransactionGate::of(machine);
         self.ordinal_next = self.ordinals_applied;
         self.append_time = self.append_time.max(machine.append_time());
         self.state = State::Running;
@@ -313,13 +362,13 @@ impl Sequencer {
         idle.nth(excess).is_some_and(|(last, _)| now.0 - last.0 >= PRODUCER_KEPT_MS_MIN)
     }
 
-    fn accept(&mut self, batch_id: Option<BatchId>) -> Ticket {
+    fn accept(&mut self, batch_id: Option<BatchId>, marked: Option<ProducerIdentity>) -> Ticket {
         let ticket = Ticket(self.ticket_next);
         self.ticket_next += 1;
         if let Some(batch_id) = batch_id {
             self.overlay.push(ticket, batch_id);
         }
-        self.open.push(Pending { ticket, batch_id });
+        self.open.push(Pending { ticket, batch_id, marked });
         ticket
     }
 
@@ -402,6 +451,10 @@ impl Sequencer {
                 );
                 self.producers.append(batch_id, *base_offset, append_time);
                 self.overlay.settle(&batch_id);
+            }
+            if let Some(producer) = batch.marked {
+                self.producers.end_transaction(producer, append_time);
+                self.transactions.settle_marker(producer.id, batch.ticket);
             }
         }
     }

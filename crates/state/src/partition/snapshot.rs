@@ -1,7 +1,7 @@
 //! The snapshot format of a partition.
 //!
 //! ```text
-//! version u8 = 2, or 1 if the partition has never been compacted
+//! version u8 = 3, or 2 without transactions, or 1 without compaction either
 //! applied      option (term u64, index u64)
 //! log_start u64 | high_watermark u64 | append_time i64 | ordinal_next u64
 //! producers_max u32 | expiry_ms i64
@@ -10,27 +10,43 @@
 //!   batches    list of 1 to 5 (base_sequence i32, count u32, base_offset u64, append_time i64)
 //! since version 2:
 //! compact_to u64 | tombstones_to u64 | mature option (offset u64, since i64)
+//! since version 3:
+//! open         list of (producer i64, epoch i16, first u64, end u64, since i64), by producer
+//! aborted      list of (producer i64, first u64, marker u64), by marker
+//! dropped_to u64 | dropped_span u64 | trimmed_to u64 | records_end option u64
+//! ended        list of (producer i64, epoch i16, number u32, order u64), by producer
 //! ```
 //!
-//! Writing version 1 where possible lets builds without compaction read those snapshots.
+//! Writing the lowest possible version lets older builds read the snapshots during an upgrade.
+
+use std::sync::Arc;
 
 use tidelog_types::{Offset, ProducerEpoch, ProducerId, Term, Timestamp, canary};
 
 use super::epochs::Epochs;
 use super::producers::{BATCHES_REMEMBERED, BatchMetadata, Limits, Producer, ProducerTable};
-use super::{Compaction, Machine, Mature};
+use super::{Compaction, Machine, Mature, Transactions};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
+use crate::transaction::Ended;
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 2;
+pub const VERSION: u8 = 3;
+
+/// The version written for a compacted partition that has never had a transaction.
+const VERSION_WITHOUT_TRANSACTIONS: u8 = 2;
 
 /// The version written for a partition that has never been told to compact.
 const VERSION_WITHOUT_COMPACTION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
-    let is_compacted = machine.compaction != Compaction::default();
-    let version = if is_compacted { VERSION } else { VERSION_WITHOUT_COMPACTION };
+    let version = if !machine.ended.is_empty() || *machine.transactions != Transactions::default() {
+        VERSION
+    } else if machine.compaction != Compaction::default() {
+        VERSION_WITHOUT_TRANSACTIONS
+    } else {
+        VERSION_WITHOUT_COMPACTION
+    };
     let mut writer = Writer::new(version);
     writer.option(machine.applied, Writer::position);
     writer.u64(machine.log_start.0);
@@ -46,7 +62,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     });
     let forgotten = if canary!(ProducersForgotten) { usize::MAX } else { 0 };
     writer.list(machine.producers.iter().skip(forgotten), write_producer);
-    if is_compacted {
+    if version > VERSION_WITHOUT_COMPACTION {
         let Compaction { to, tombstones_to, mature } = machine.compaction;
         writer.u64(to.0);
         writer.u64(tombstones_to.0);
@@ -54,6 +70,10 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
             writer.u64(mature.offset.0);
             writer.i64(mature.since.0);
         });
+    }
+    if version > VERSION_WITHOUT_TRANSACTIONS {
+        machine.transactions.write(&mut writer);
+        machine.ended.write(&mut writer);
     }
     writer.finish()
 }
@@ -71,6 +91,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     let has_compaction = reader.version() > VERSION_WITHOUT_COMPACTION;
     let compaction =
         if has_compaction { read_compaction(&mut reader)? } else { Compaction::default() };
+    let (transactions, ended) = if reader.version() > VERSION_WITHOUT_TRANSACTIONS {
+        (Arc::new(Transactions::read(&mut reader, high_watermark)?), Ended::read(&mut reader)?)
+    } else {
+        Default::default()
+    };
     let malformed = reader.malformed();
     reader.finish()?;
 
@@ -92,6 +117,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         epochs,
         producers,
         compaction,
+        transactions,
+        ended,
     })
 }
 

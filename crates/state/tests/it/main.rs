@@ -18,3 +18,4 @@ mod partition_scripts;
 mod plan;
 mod removal_times;
 mod security;
+mod transactions;

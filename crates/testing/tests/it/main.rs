@@ -6,6 +6,7 @@
 mod otlp;
 mod security;
 mod traces;
+mod transactions;
 
 use std::time::Duration;
 

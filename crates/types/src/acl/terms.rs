@@ -68,7 +68,7 @@ terms! {
         Group = 3,
         /// The cluster.
         Cluster = 4,
-        /// Transactional ids. Kafka's tools create these ACLs, so Tidelog stores them.
+        /// Transactional ids.
         TransactionalId = 5,
     }
 

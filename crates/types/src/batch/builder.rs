@@ -136,6 +136,27 @@ impl Builder {
         codec: Codec,
         producer: Option<(ProducerId, ProducerEpoch, i32)>,
     ) -> Result<Bytes, BatchError> {
+        self.finish_with(codec, producer, 0)
+    }
+
+    /// Like [`Builder::finish`], for a batch that is part of the producer's transaction.
+    ///
+    /// # Errors
+    /// As for [`Builder::finish`].
+    pub fn finish_transactional(
+        self,
+        codec: Codec,
+        producer: (ProducerId, ProducerEpoch, i32),
+    ) -> Result<Bytes, BatchError> {
+        self.finish_with(codec, Some(producer), layout::TRANSACTIONAL_BIT)
+    }
+
+    pub(super) fn finish_with(
+        self,
+        codec: Codec,
+        producer: Option<(ProducerId, ProducerEpoch, i32)>,
+        attributes: i16,
+    ) -> Result<Bytes, BatchError> {
         if self.count == 0 {
             return Err(BatchError::Count { count: 0, last_offset_delta: -1 });
         }
@@ -145,7 +166,8 @@ impl Builder {
         layout::put(&mut batch, layout::BATCH_LENGTH, length.to_be_bytes());
         layout::put(&mut batch, layout::LEADER_EPOCH, (-1_i32).to_be_bytes());
         layout::put(&mut batch, layout::MAGIC_AT, [MAGIC]);
-        layout::put(&mut batch, layout::ATTRIBUTES, i16::from(codec.number()).to_be_bytes());
+        let attributes = attributes | i16::from(codec.number());
+        layout::put(&mut batch, layout::ATTRIBUTES, attributes.to_be_bytes());
         layout::put(&mut batch, layout::LAST_OFFSET_DELTA, (count - 1).to_be_bytes());
         layout::put(&mut batch, layout::BASE_TIMESTAMP, base_timestamp.0.to_be_bytes());
         layout::put(&mut batch, layout::MAX_TIMESTAMP, max_timestamp.0.to_be_bytes());

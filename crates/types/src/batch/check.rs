@@ -26,8 +26,8 @@ pub struct Limits {
 
 /// Checks a batch that a client wants appended. `bytes` must be exactly one batch.
 ///
-/// The rules are those of Kafka's `LogValidator`, with two additions. Attributes that Tidelog does
-/// not support (the transactional bit and unassigned bits) are rejected. No record may be newer
+/// The rules are those of Kafka's `LogValidator`, with two additions. Unassigned attribute bits
+/// are rejected, and so is the transactional bit. No record may be newer
 /// than the batch's max timestamp, because searches by time rely on that field.
 ///
 /// Compressed records are not inspected. Brokers use [`validate`](super::validate), which inspects
@@ -36,7 +36,7 @@ pub struct Limits {
 /// # Errors
 /// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.
 pub fn check(bytes: &[u8], limits: &Limits) -> Result<Info, BatchError> {
-    let batch = check_header(bytes, limits.batch_bytes_max)?;
+    let batch = check_header(bytes, limits.batch_bytes_max, false)?;
     if batch.codec() == Codec::None {
         check_records(&batch)?;
     }
@@ -44,14 +44,18 @@ pub fn check(bytes: &[u8], limits: &Limits) -> Result<Info, BatchError> {
 }
 
 /// Checks the size, the checksum and the header fields of a produced batch.
-pub(super) fn check_header(bytes: &[u8], bytes_max: usize) -> Result<BatchView<'_>, BatchError> {
+pub(super) fn check_header(
+    bytes: &[u8],
+    bytes_max: usize,
+    is_transactional: bool,
+) -> Result<BatchView<'_>, BatchError> {
     // Check the size first, so that no CPU is spent on the checksum of an oversized batch.
     if bytes.len() > bytes_max {
         return Err(BatchError::TooLarge { bytes: bytes.len(), bytes_max });
     }
     verify_crc(bytes)?;
     let batch = BatchView::new(bytes)?;
-    check_attributes(&batch)?;
+    check_attributes(&batch, is_transactional)?;
     check_count(&batch)?;
     check_producer(&batch)?;
     Ok(batch)
@@ -91,7 +95,7 @@ pub fn check_keys(bytes: &[u8], decompressed_bytes_max: usize) -> Result<(), Bat
     }
 }
 
-fn check_attributes(batch: &BatchView<'_>) -> Result<(), BatchError> {
+fn check_attributes(batch: &BatchView<'_>, is_transactional: bool) -> Result<(), BatchError> {
     const KNOWN: i16 = layout::CODEC_BITS
         | layout::LOG_APPEND_TIME_BIT
         | layout::TRANSACTIONAL_BIT
@@ -101,10 +105,12 @@ fn check_attributes(batch: &BatchView<'_>) -> Result<(), BatchError> {
     if batch.is_control() {
         return reject("control");
     }
-    // Reject transactional batches: Tidelog has no transaction coordinator, so the transaction
-    // would never commit or abort.
-    if batch.is_transactional() {
+    // Without a transactional id, the leader cannot ask a coordinator to end the transaction.
+    if batch.is_transactional() && !is_transactional {
         return reject("transactional");
+    }
+    if is_transactional && !(batch.is_transactional() && batch.info().has_producer()) {
+        return Err(BatchError::NotTransactional);
     }
     if attributes & !KNOWN != 0 {
         return reject("with an unknown bit");

@@ -126,6 +126,9 @@ pub enum BatchError {
         /// The name of the topic config that sets the limit.
         config: &'static str,
     },
+    /// The request has a transactional id, but the batch is not transactional.
+    #[error("batch of a transactional request needs the transactional attribute and a producer id")]
+    NotTransactional,
 }
 
 impl BatchError {
@@ -149,6 +152,7 @@ impl BatchError {
             Self::Count { .. }
             | Self::Attributes { .. }
             | Self::Producer { .. }
+            | Self::NotTransactional
             | Self::Record { .. } => ErrorCode::InvalidRecord,
         }
     }

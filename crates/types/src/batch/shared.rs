@@ -3,7 +3,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::layout::{self, HEADER_BYTES, Head, STAMP_BYTES};
-use crate::Offset;
+use super::{BatchKind, marker};
+use crate::{Offset, ProducerId};
 
 /// A validated batch, together with the base offset and leader epoch that the log gave it.
 ///
@@ -61,6 +62,27 @@ impl SharedBatch {
     #[must_use]
     pub fn has_records(&self) -> bool {
         layout::i32_at(self.head(), layout::RECORD_COUNT) > 0
+    }
+
+    /// The batch's producer, or [`ProducerId::NONE`].
+    #[must_use]
+    pub fn producer_id(&self) -> ProducerId {
+        ProducerId(layout::i64_at(self.head(), layout::PRODUCER_ID))
+    }
+
+    /// The part that the batch plays in a transaction.
+    #[must_use]
+    pub fn kind(&self) -> BatchKind {
+        BatchKind::of(&self.bytes)
+    }
+
+    /// Returns a plain batch that has the same offsets and no records. Compaction leaves such
+    /// batches too, so every client skips them.
+    #[must_use]
+    pub fn into_placeholder(self) -> Self {
+        Self::stamped(marker::placeholder(
+            &[&self.stamp[..], &self.bytes[STAMP_BYTES..HEADER_BYTES]].concat(),
+        ))
     }
 
     /// Returns the batch as two buffers for a vectored write: its first 16 bytes, with the assigned

@@ -28,6 +28,8 @@ pub struct Rules {
     pub timestamp_min: Timestamp,
     /// The latest valid timestamp: `message.timestamp.after.max.ms` after the leader's time.
     pub timestamp_max: Timestamp,
+    /// Whether the batch must be transactional. If not, it must not be.
+    pub is_transactional: bool,
 }
 
 impl Rules {
@@ -41,6 +43,7 @@ impl Rules {
             log_append_time: None,
             timestamp_min: Timestamp(i64::MIN),
             timestamp_max: Timestamp(i64::MAX),
+            is_transactional: false,
         }
     }
 
@@ -73,7 +76,7 @@ impl Rules {
 /// # Errors
 /// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.
 pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
-    let view = check_header(&batch, rules.batch_bytes_max)?;
+    let view = check_header(&batch, rules.batch_bytes_max, rules.is_transactional)?;
     let max_timestamp = match view.codec() {
         Codec::None => validate_records(&view, view.records_bytes(), rules)?,
         codec => {

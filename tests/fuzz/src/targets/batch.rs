@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use tidelog_types::batch::{
-    self, Builder, CRC_FROM, Codec, HEADER_BYTES, Info, Limits, NewRecord, Rules,
+    self, BatchKind, Builder, CRC_FROM, Codec, HEADER_BYTES, Info, Limits, NewRecord, Rules,
 };
+use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionResult};
 use tidelog_types::{ProducerEpoch, ProducerId, Timestamp};
 
 use super::verdict;
@@ -25,7 +26,10 @@ pub(super) const BATCH: Target = Target {
 fn samples() -> Vec<Vec<u8>> {
     let codecs = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
     let producers = [None, Some((ProducerId(7), ProducerEpoch(1), 12))];
-    codecs.into_iter().flat_map(|codec| producers.map(|producer| sample(codec, producer))).collect()
+    let plain = codecs.into_iter().flat_map(|codec| producers.map(|it| sample(codec, it)));
+    let producer = ProducerIdentity::new(ProducerId(7), ProducerEpoch(1));
+    let marker = Marker::new(producer, None, TransactionResult::Commit);
+    plain.chain([batch::encode_marker(&marker, Timestamp(1)).to_vec()]).collect()
 }
 
 /// A batch with null, empty and non-empty keys and values.
@@ -47,7 +51,9 @@ fn run(input: &[u8]) -> String {
     let checked = batch::check(&bytes, &Limits { batch_bytes_max: 1024 * 1024 });
     let read = batch::records(&bytes, INFLATE_BYTES_MAX)
         .and_then(|records| records.map(|record| record.map(drop)).collect::<Result<Vec<()>, _>>());
+    let kind = BatchKind::of(&bytes);
     if let Ok(info) = &checked {
+        assert_eq!(kind, BatchKind::Plain, "a plain producer cannot write a marker");
         assert_eq!(Info::read(&bytes).as_ref(), Ok(info));
         assert!(batch::verify_crc(&bytes).is_ok(), "what was checked has a checksum that holds");
         if info.codec == Codec::None {

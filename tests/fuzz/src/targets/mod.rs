@@ -32,6 +32,7 @@ pub static ALL: &[Target] = &[
     state::METADATA_BROKER,
     state::GROUP_COMMAND,
     state::GROUP_SNAPSHOT,
+    state::TRANSACTION_COMMAND,
     proto::MESSAGES,
     proto::FRAMING,
     proto::STATUS,

@@ -87,6 +87,13 @@ messages! {
     CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, ListAclsRequest, ListAclsResponse,
     CheckAclRequest, CheckAclResponse, Quota, SetQuotasRequest, SetQuotasResponse,
     ListQuotasRequest, ListQuotasResponse, AwaitMetadataRequest, AwaitMetadataResponse,
+    InitTransactionsRequest, InitTransactionsResponse, CommitTransactionOffsetsRequest,
+    CommitTransactionOffsetsResponse, EndTransactionRequest, EndTransactionResponse,
+    TransactionListing, DescribeTransactionRequest, DescribeTransactionResponse,
+    ListTransactionsRequest, ListTransactionsResponse, AbortTransactionRequest,
+    AbortTransactionResponse, ListOpenTransactionsRequest, ListOpenTransactionsResponse,
+    OpenTransaction, AbortOrphanedTransactionRequest, AbortOrphanedTransactionResponse,
+    TransactionParticipant, EnlistRequest, EnlistResponse, WriteMarkersRequest, WriteMarkersResponse,
 }
 
 /// The first input byte selects the message type, and the rest is the message.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs;
 
-use tidelog_state::{DecodeError, group, metadata, partition};
+use tidelog_state::{DecodeError, group, metadata, partition, transaction};
 
 use super::{variant, verdict};
 use crate::engine::Target;
@@ -89,6 +89,13 @@ pub(super) const GROUP_SNAPSHOT: Target = target!(
     golden("group_snapshot"),
     group::Machine::decode,
     group::Machine::encode
+);
+
+pub(super) const TRANSACTION_COMMAND: Target = target!(
+    "transaction-command",
+    golden("transaction_command"),
+    transaction::Command::decode,
+    transaction::Command::encode
 );
 
 /// Decodes `input` and checks that the value survives a round trip.

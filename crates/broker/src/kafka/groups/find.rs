@@ -1,5 +1,6 @@
 //! `FindCoordinator`.
 
+use tidelog_core::kafka_groups::CoordinatorKind;
 use tidelog_kafka::code;
 use tidelog_kafka::messages::find_coordinator::Coordinator;
 use tidelog_kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
@@ -12,25 +13,18 @@ const GROUP: i8 = 0;
 /// The `key_type` with which a `FindCoordinator` request asks for a transaction coordinator.
 const TRANSACTION: i8 = 1;
 
-const NO_TRANSACTIONS: &str = "Tidelog does not support transactions: unset transactional.id";
-
 pub(in crate::kafka) async fn find_coordinator(
     cx: &Context,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let keys = if cx.version >= 4 { distinct(request.coordinator_keys) } else { vec![request.key] };
     let mut coordinators = match request.key_type {
-        GROUP => find_groups(cx, keys).await,
-        // Tidelog doesn't support transactions. Tell librdkafka so with an authorization error,
-        // because it retries forever on any other code. It uses request versions below 4.
-        TRANSACTION if cx.version < 4 => {
-            reject(keys, code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, NO_TRANSACTIONS)
-        }
-        TRANSACTION => reject(keys, code::UNSUPPORTED_VERSION, NO_TRANSACTIONS),
+        GROUP => find(cx, CoordinatorKind::Group, keys).await,
+        TRANSACTION => find(cx, CoordinatorKind::Transaction, keys).await,
         _ => reject(
             keys,
             code::UNSUPPORTED_VERSION,
-            "Tidelog has coordinators only for consumer groups",
+            "Tidelog has coordinators only for consumer groups and transactions",
         ),
     };
     match coordinators.pop_if(|_| cx.version < 4) {
@@ -48,9 +42,9 @@ pub(in crate::kafka) async fn find_coordinator(
     }
 }
 
-async fn find_groups(cx: &Context, groups: Vec<String>) -> Vec<Coordinator> {
-    let found = cx.session.find_group_coordinators(&groups).await;
-    let coordinators = groups.into_iter().zip(found).map(|(key, found)| match found {
+async fn find(cx: &Context, kind: CoordinatorKind, keys: Vec<String>) -> Vec<Coordinator> {
+    let found = cx.session.find_coordinators(kind, &keys).await;
+    let coordinators = keys.into_iter().zip(found).map(|(key, found)| match found {
         Ok(at) => Coordinator {
             key,
             node_id: at.broker.0 as i32,
@@ -63,6 +57,11 @@ async fn find_groups(cx: &Context, groups: Vec<String>) -> Vec<Coordinator> {
             // `FindCoordinator`.
             code::NOT_COORDINATOR | code::COORDINATOR_LOAD_IN_PROGRESS => {
                 failed(key, code::COORDINATOR_NOT_AVAILABLE, error.message)
+            }
+            // The feature level is too low. librdkafka, which uses versions below 4, would retry
+            // forever on any code but this one.
+            code::UNSUPPORTED_VERSION if kind == CoordinatorKind::Transaction && cx.version < 4 => {
+                failed(key, code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, error.message)
             }
             code => failed(key, code, error.message),
         },

@@ -20,12 +20,12 @@ pub(in crate::kafka) use admin::{
 pub(in crate::kafka) use classic::{heartbeat, join_group, leave_group, sync_group};
 pub(in crate::kafka) use consumer::consumer_group_heartbeat;
 pub(in crate::kafka) use find::find_coordinator;
-pub(in crate::kafka) use offsets::{offset_commit, offset_delete, offset_fetch};
+pub(in crate::kafka) use offsets::{commit_results, offset_commit, offset_delete, offset_fetch};
 
 use super::Context;
 
 /// The code that a group API returns for an error.
-fn error_code(error: &Error) -> i16 {
+pub(super) fn error_code(error: &Error) -> i16 {
     wire_code(error.error_code().unwrap_or(ErrorCode::UnknownServerError))
 }
 
@@ -44,6 +44,7 @@ fn wire_code(error: ErrorCode) -> i16 {
         }
         ErrorCode::InvalidCommitOffsetSize => code::OFFSET_METADATA_TOO_LARGE,
         ErrorCode::StaleMemberEpoch => code::STALE_MEMBER_EPOCH,
+        ErrorCode::UnstableOffsetCommit => code::UNSTABLE_OFFSET_COMMIT,
         ErrorCode::Unsupported => code::UNSUPPORTED_VERSION,
         _ if matches!(error.kind(), Kind::Retry | Kind::Redirect) => code::NOT_COORDINATOR,
         _ if error.number() >= 1000 => code::UNKNOWN_SERVER_ERROR,
@@ -55,13 +56,13 @@ fn client(cx: &Context) -> Client<'_> {
     Client { id: &cx.session.caller().client_id, host: &cx.client_host }
 }
 
-fn member<'a>(id: &'a str, instance: Option<&'a String>) -> MemberRef<'a> {
+pub(super) fn member<'a>(id: &'a str, instance: Option<&'a String>) -> MemberRef<'a> {
     MemberRef { id, instance: instance.map(String::as_str) }
 }
 
 /// Drops repeated group ids. Otherwise a small request could cause a huge response by naming a
 /// large group many times.
-fn distinct(mut ids: Vec<String>) -> Vec<String> {
+pub(super) fn distinct(mut ids: Vec<String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     ids.retain(|id| seen.insert(id.clone()));
     ids

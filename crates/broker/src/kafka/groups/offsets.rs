@@ -37,22 +37,30 @@ pub(in crate::kafka) async fn offset_commit(
         topics.map(|it| (it.name, it.partitions.into_iter().map(offset).collect())).collect();
     let member = member(&request.member_id, request.group_instance_id.as_ref());
     let generation = request.generation_id_or_member_epoch;
-    let result =
-        cx.session.commit_kafka_offsets(&request.group_id, member, generation, &offsets).await;
+    let result = cx
+        .session
+        .commit_kafka_offsets(&request.group_id, member, generation, &offsets, None)
+        .await;
     // The response has no top-level error code, so each partition carries it.
     let group_code = result.as_ref().map_or_else(error_code, |_| code::NONE);
-    let topics =
-        with_codes(offsets, result.unwrap_or_default(), group_code).map(|(name, codes)| {
-            let partition = |(partition_index, error_code)| OffsetCommitResponsePartition {
-                partition_index,
-                error_code,
-            };
-            OffsetCommitResponseTopic {
-                name,
-                partitions: codes.into_iter().map(partition).collect(),
-            }
-        });
-    OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
+    let topics = commit_results(offsets, result.unwrap_or_default(), group_code);
+    OffsetCommitResponse { topics, ..Default::default() }
+}
+
+/// The per-partition part of the response to a commit. A partition without a result gets `default`.
+pub(in crate::kafka) fn commit_results(
+    offsets: ByTopic<KafkaOffset>,
+    results: Vec<Result<(), ErrorCode>>,
+    default: i16,
+) -> Vec<OffsetCommitResponseTopic> {
+    let partition = |(partition_index, error_code)| OffsetCommitResponsePartition {
+        partition_index,
+        error_code,
+    };
+    let topics = with_codes(offsets, results, default).map(|(name, codes)| {
+        OffsetCommitResponseTopic { name, partitions: codes.into_iter().map(partition).collect() }
+    });
+    topics.collect()
 }
 
 pub(in crate::kafka) async fn offset_delete(
@@ -102,7 +110,7 @@ pub(in crate::kafka) async fn offset_fetch(
         let topics = request
             .topics
             .map(|it| distinct(it.into_iter().map(|it| (it.name, it.partition_indexes))));
-        let group = fetch_group(cx, request.group_id, topics).await;
+        let group = fetch_group(cx, request.group_id, topics, request.require_stable).await;
         let topics = group.topics.into_iter().map(to_single_group).collect();
         return OffsetFetchResponse { error_code: group.error_code, topics, ..Default::default() };
     }
@@ -112,7 +120,7 @@ pub(in crate::kafka) async fn offset_fetch(
             let topics = group
                 .topics
                 .map(|it| distinct(it.into_iter().map(|it| (it.name, it.partition_indexes))));
-            groups.push(fetch_group(cx, group.group_id, topics).await);
+            groups.push(fetch_group(cx, group.group_id, topics, request.require_stable).await);
         }
     }
     OffsetFetchResponse { groups, ..Default::default() }
@@ -123,9 +131,11 @@ async fn fetch_group(
     cx: &Context,
     group_id: String,
     requested: Option<ByTopic<()>>,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let mut group = OffsetFetchResponseGroup { group_id, ..Default::default() };
-    match cx.session.fetch_kafka_offsets(&group.group_id, requested.as_ref()).await {
+    match cx.session.fetch_kafka_offsets(&group.group_id, requested.as_ref(), require_stable).await
+    {
         Ok(offsets) => group.topics = fetched(offsets, |result| result.map_err(wire_code)),
         Err(error) => {
             group.error_code = error_code(&error);

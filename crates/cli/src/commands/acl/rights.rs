@@ -21,7 +21,7 @@ pub(crate) struct Rights {
     /// Read on this topic, and on each --group; can be repeated
     #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
     consume: Vec<String>,
-    /// Operations on each --topic, --group and --cluster, comma-separated: all, read, write, create,
+    /// Operations on each --topic, --group, --transactional-id and --cluster, comma-separated: all, read, write, create,
     /// delete, alter, describe, describe-configs, alter-configs or idempotent-write
     #[arg(long, value_name = "OPERATION", value_delimiter = ',')]
     operation: Vec<AclOperation>,
@@ -31,6 +31,9 @@ pub(crate) struct Rights {
     /// A consumer group, or '*' for all; can be repeated
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
+    /// A transactional id, or '*' for all. With --produce, Write on it; can be repeated
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
     /// The cluster
     #[arg(long)]
     cluster: bool,
@@ -42,7 +45,8 @@ pub(crate) struct Rights {
 impl Rights {
     /// Whether the flags name no resource and no operation.
     pub(super) fn is_empty(&self) -> bool {
-        let names = [&self.produce, &self.consume, &self.topic, &self.group];
+        let names =
+            [&self.produce, &self.consume, &self.topic, &self.group, &self.transactional_id];
         names.iter().all(|it| it.is_empty()) && self.operation.is_empty() && !self.cluster
     }
 
@@ -50,6 +54,7 @@ impl Rights {
     pub(super) fn acls(&self, pattern_type: PatternType) -> Result<Vec<Acl>, Failure> {
         self.check_flags()?;
         let read_groups = if self.consume.is_empty() { &[][..] } else { &self.group };
+        let write_ids = if self.produce.is_empty() { &[][..] } else { &self.transactional_id };
         let cluster = Vec::from_iter(self.cluster.then(|| CLUSTER_NAME.to_owned()));
         let mut acls = Vec::new();
         for (operations, resource_type, names) in [
@@ -58,6 +63,8 @@ impl Rights {
             (&[AclOperation::Read], ResourceType::Group, read_groups),
             (&self.operation, ResourceType::Topic, &self.topic),
             (&self.operation, ResourceType::Group, &self.group),
+            (&[AclOperation::Write], ResourceType::TransactionalId, write_ids),
+            (&self.operation, ResourceType::TransactionalId, &self.transactional_id),
             (&self.operation, ResourceType::Cluster, &cluster),
         ] {
             for name in names {
@@ -76,7 +83,7 @@ impl Rights {
     /// revoke less than the user expects.
     fn check_flags(&self) -> Result<(), Failure> {
         let needs_operation = !self.topic.is_empty() || self.cluster;
-        let has_group = !self.group.is_empty();
+        let (has_group, has_id) = (!self.group.is_empty(), !self.transactional_id.is_empty());
         let problem = match self.operation.is_empty() {
             _ if self.is_empty() => {
                 "pass --produce TOPIC, --consume TOPIC, or --operation with a resource"
@@ -85,8 +92,11 @@ impl Rights {
             true if has_group && self.consume.is_empty() => {
                 "--group needs --consume or --operation"
             }
-            false if !needs_operation && !has_group => {
-                "--operation needs --topic, --group or --cluster"
+            true if has_id && self.produce.is_empty() => {
+                "--transactional-id needs --produce or --operation"
+            }
+            false if !needs_operation && !has_group && !has_id => {
+                "--operation needs --topic, --group, --transactional-id or --cluster"
             }
             _ => return Ok(()),
         };

@@ -22,6 +22,10 @@ use crate::terminal::{Column, Failure, Globals, Interrupt, Outcomes, Zone};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// The most additional reads of a compacted topic. Transaction markers leave gaps too, so without a
+/// limit, the export of a topic that keeps getting transactions would never end.
+const FOLLOW_UPS_MAX: usize = 32;
+
 /// The result of exporting one topic.
 #[derive(Debug, Serialize)]
 struct Exported {
@@ -124,7 +128,12 @@ impl Export<'_> {
         let mut passes: Vec<Pass> = bounds
             .map(|(index, (start, end))| Pass { index, from: Position::Earliest, start, end })
             .collect();
-        while !passes.is_empty() {
+        let is_compacted =
+            !offsets::compacted_topics(&self.client.admin(), [self.topic.clone()].into())
+                .await?
+                .is_empty();
+        let mut follow_ups_left = if is_compacted { FOLLOW_UPS_MAX } else { 0 };
+        loop {
             let mut counts = vec![0; partitions.len()];
             let ranges =
                 passes.iter().map(|pass| (partitions[pass.index].clone(), pass.from, pass.end));
@@ -139,7 +148,14 @@ impl Export<'_> {
                 }
             }
             passes.retain(|pass| counts[pass.index] < pass.end.0.saturating_sub(pass.start.0));
+            if passes.is_empty() || follow_ups_left == 0 {
+                break;
+            }
+            follow_ups_left -= 1;
             passes = self.follow_up(&partitions, passes).await?;
+            if passes.is_empty() {
+                break;
+            }
             passes.iter().for_each(|pass| ends[pass.index] = pass.end);
         }
         let (_, end, bytes) = writer.finish(&ends).map_err(&write_error)?;

@@ -8,10 +8,11 @@ mod turn;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tidelog_proto::v1::ProduceRequest;
 use tidelog_types::TopicPartition;
-use tidelog_types::batch::BATCH_BYTES_MAX;
+use tidelog_types::batch::{BATCH_BYTES_MAX, Builder};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
@@ -198,7 +199,7 @@ impl Sender {
             };
             let PendingBatch { builder, opened, promise, .. } = batch;
             let records = builder.count();
-            match builder.finish(self.core.config.codec(), Some(self.window.next_claim())) {
+            match self.finish(builder) {
                 // The batch exceeds the protocol's size limit, which only a single huge record can
                 // cause. Fail it here: sending it would break the produce stream that all
                 // partitions on that broker share.
@@ -208,11 +209,27 @@ impl Sender {
                     promise.complete(Err(ProduceError::new(failure, false)));
                 }
                 Ok(bytes) => self.window.push(EncodedBatch::new(bytes, records, opened, promise)),
-                Err(error) => {
-                    promise.complete(Err(ProduceError::new(ProduceFailure::Encode(error), false)));
-                }
+                Err(failure) => promise.complete(Err(ProduceError::new(failure, false))),
             }
         }
+    }
+
+    /// Encodes a batch with the next sequence number, which restarts with each transaction.
+    fn finish(&mut self, builder: Builder) -> Result<Bytes, ProduceFailure> {
+        let codec = self.core.config.codec();
+        let Some(scope) = &self.core.scope else {
+            return builder
+                .finish(codec, Some(self.window.next_claim()))
+                .map_err(ProduceFailure::Encode);
+        };
+        let identity = scope.identity()?;
+        if identity != self.window.identity() {
+            assert!(self.window.is_empty(), "a transaction ends only after its batches");
+            self.window = Window::new(identity);
+        }
+        builder
+            .finish_transactional(codec, self.window.next_claim())
+            .map_err(ProduceFailure::Encode)
     }
 
     /// If the producer has a backlog, the brokers are behind, and sending a batch early would
@@ -268,6 +285,12 @@ impl Sender {
                 batch: batch.bytes.clone(),
                 timeout_ms: u32::try_from(within).unwrap_or(u32::MAX),
                 topic_id: self.topic_id.clone(),
+                transactional_id: self
+                    .core
+                    .scope
+                    .as_ref()
+                    .map(|it| it.id.to_string())
+                    .unwrap_or_default(),
             };
             session.link.send(request, &self.response_sender);
             if !waited {

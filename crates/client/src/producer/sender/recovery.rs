@@ -56,7 +56,7 @@ impl Sender {
     ///
     /// The remaining batches get new sequence numbers under the new epoch, and the leader then
     /// rejects the old epoch. A batch that may already be in the log fails instead, because
-    /// resending it with a new sequence number could duplicate it.
+    /// resending it with a new sequence number could duplicate it. In a transaction, all batches fail.
     fn fail_and_bump_epoch(
         &mut self,
         failed: impl IntoIterator<Item = EncodedBatch>,
@@ -64,6 +64,14 @@ impl Sender {
     ) {
         for batch in failed {
             fail(batch, reason.clone());
+        }
+        if let Some(scope) = &self.core.scope {
+            scope.fail(reason);
+            return self
+                .window
+                .take_all()
+                .into_iter()
+                .for_each(|batch| fail(batch, reason.clone()));
         }
         for batch in self.window.take_maybe_written() {
             fail(batch, reason.clone());
@@ -92,7 +100,10 @@ impl Sender {
         for batch in unsent {
             batch.promise.complete(Err(ProduceError::new(error.clone(), false)));
         }
-        self.to_replace = Some(self.window.identity());
+        match &self.core.scope {
+            Some(scope) => scope.fail(&error.clone().into()),
+            None => self.to_replace = Some(self.window.identity()),
+        }
         (self.session, self.preparing, self.leader_check) = (None, None, None);
     }
 

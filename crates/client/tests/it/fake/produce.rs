@@ -145,7 +145,12 @@ impl LogService for Broker {
                         _ => (partition.next_offset, -1),
                     };
                     let (offset, leader_epoch) = (offset as i64, partition.epoch);
-                    Listed::Found(v1::ListedOffset { offset, time_ms, leader_epoch })
+                    Listed::Found(v1::ListedOffset {
+                        offset,
+                        time_ms,
+                        leader_epoch,
+                        records_end: None,
+                    })
                 }
             };
             v1::ListOffsetsResult { result: Some(result) }

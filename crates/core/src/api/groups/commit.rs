@@ -1,5 +1,5 @@
-//! `CommitOffsets` and `SeekGroup` (an offset reset). Both store a consumer group's offsets, after
-//! checking them against each partition's high watermark.
+//! `CommitOffsets`, `CommitTransactionOffsets` and `SeekGroup` (an offset reset). They store a
+//! consumer group's offsets, after checking them against each partition's high watermark.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,15 @@ use tidelog_proto::v1::commit_offsets_result::Result as CommitResult;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::seek_group_result::Result as SeekResult;
 use tidelog_proto::v1::{
-    CommitOffsetsRequest, CommitOffsetsResponse, CommitOffsetsResult, CommittedOffset, Error,
+    CommitOffsetsRequest, CommitOffsetsResponse, CommitOffsetsResult,
+    CommitTransactionOffsetsRequest, CommitTransactionOffsetsResponse, CommittedOffset, Error,
     OffsetBound, OffsetCommit, SeekGroupRequest, SeekGroupResponse, SeekGroupResult, SeekTarget,
 };
-use tidelog_state::group::{Command, Committer, OFFSET_METADATA_BYTES_MAX, OffsetChange, Outcome};
+use tidelog_state::group::{
+    Command, Committer, Consumer, OFFSET_METADATA_BYTES_MAX, OffsetChange, Outcome,
+};
+use tidelog_state::transaction::Participant;
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicName, failpoint};
 use tracing::info;
 
@@ -19,9 +24,11 @@ use super::heartbeat::committed_to_proto;
 use super::route::Call;
 use super::{command_error, member_id};
 use crate::api::offsets::find_offset;
+use crate::api::transactions::{producer, transactional_id};
 use crate::api::{Session, at_most, invalid};
 use crate::auth::Operation;
 use crate::cluster::rejected;
+use crate::coordinator::transactions::{Enlistment, enlist};
 use crate::coordinator::{LocalCoordinator, new_partitions};
 use crate::limits;
 
@@ -44,11 +51,7 @@ impl Call for CommitOffsetsRequest {
     }
 
     fn mark_maybe_written(response: &mut CommitOffsetsResponse) {
-        for result in &mut response.results {
-            if let Some(CommitResult::Error(error)) = &mut result.result {
-                error.maybe_written = true;
-            }
-        }
+        mark_maybe_written(&mut response.results);
     }
 
     async fn handle(
@@ -57,27 +60,89 @@ impl Call for CommitOffsetsRequest {
         led: &LocalCoordinator,
         group: &GroupName,
     ) -> Result<CommitOffsetsResponse, Error> {
-        at_most(self.offsets.len(), limits::GROUP_OFFSETS_MAX, "offsets")?;
-        let committer = match self.member_id.as_str() {
-            "" => None,
-            id => Some(Committer { member: member_id(id)?, epoch: self.member_epoch }),
-        };
-        let checked = check_all(session, led, self.offsets.iter().map(Target::of_commit)).await;
-        let results = store_offsets(led, checked, |offsets| Command::Commit {
-            group: group.clone(),
-            committer,
-            offsets,
-        });
-        let results = results.await.map_err(|err| command_error(led, group, err))?;
-        let result = |result| CommitOffsetsResult {
-            result: Some(match result {
-                Ok(Stored::Committed(committed)) => CommitResult::Committed(committed),
-                Ok(Stored::Previous(_)) => unreachable!("a commit returns committed offsets"),
-                Err(error) => CommitResult::Error(error),
-            }),
-        };
+        let command =
+            |committer, offsets| Command::Commit { group: group.clone(), committer, offsets };
+        let results = commit(session, led, group, self, command).await?;
         failpoint!("answer", "commit", Before);
-        Ok(CommitOffsetsResponse { results: results.into_iter().map(result).collect() })
+        Ok(CommitOffsetsResponse { results })
+    }
+}
+
+impl Call for CommitTransactionOffsetsRequest {
+    const OPERATION: Operation = Operation::Read;
+
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        self.commit.iter().flat_map(Call::topics)
+    }
+
+    fn without_coordinators(&self) -> Option<Result<CommitTransactionOffsetsResponse, Error>> {
+        None
+    }
+
+    fn group_id(&self) -> &str {
+        self.commit.as_ref().map_or("", |commit| &commit.group_id)
+    }
+
+    fn mark_maybe_written(response: &mut CommitTransactionOffsetsResponse) {
+        mark_maybe_written(&mut response.results);
+    }
+
+    async fn handle(
+        &self,
+        session: &Session,
+        led: &LocalCoordinator,
+        group: &GroupName,
+    ) -> Result<CommitTransactionOffsetsResponse, Error> {
+        let (id, producer) =
+            (transactional_id(&self.transactional_id)?, producer::identity(self.producer)?);
+        let (participant, deadline) = (Participant::Group(group.clone()), producer::deadline());
+        let number =
+            enlist(&session.core, &id, producer, &participant, Enlistment::Implicit, deadline)
+                .await?;
+        let command = |committer, offsets| Command::StageOffsets {
+            group: group.clone(),
+            producer,
+            number,
+            consumer: Consumer::Native(committer),
+            offsets,
+        };
+        let request = self.commit.as_ref().expect("a request without a commit has no group id");
+        Ok(CommitTransactionOffsetsResponse {
+            results: commit(session, led, group, request, command).await?,
+        })
+    }
+}
+
+/// Checks the offsets of `request`, and proposes the valid ones in `command`.
+async fn commit(
+    session: &Session,
+    led: &LocalCoordinator,
+    group: &GroupName,
+    request: &CommitOffsetsRequest,
+    command: impl FnOnce(Option<Committer>, Vec<OffsetChange>) -> Command,
+) -> Result<Vec<CommitOffsetsResult>, Error> {
+    at_most(request.offsets.len(), limits::GROUP_OFFSETS_MAX, "offsets")?;
+    let committer = match request.member_id.as_str() {
+        "" => None,
+        id => Some(Committer { member: member_id(id)?, epoch: request.member_epoch }),
+    };
+    let checked = check_all(session, led, request.offsets.iter().map(Target::of_commit)).await;
+    let results = store_offsets(led, checked, |offsets| command(committer, offsets)).await;
+    let result = |result| CommitOffsetsResult {
+        result: Some(match result {
+            Ok(Stored::Committed(committed)) => CommitResult::Committed(committed),
+            Ok(Stored::Previous(_)) => unreachable!("a commit returns committed offsets"),
+            Err(error) => CommitResult::Error(error),
+        }),
+    };
+    Ok(results.map_err(|err| command_error(led, group, err))?.into_iter().map(result).collect())
+}
+
+fn mark_maybe_written(results: &mut [CommitOffsetsResult]) {
+    for result in results {
+        if let Some(CommitResult::Error(error)) = &mut result.result {
+            error.maybe_written = true;
+        }
     }
 }
 
@@ -239,7 +304,15 @@ impl<'a> Target<'a> {
             here.and_then(|replica| Some(replica.partition()?.progress().borrow().high_watermark));
         if known.is_none_or(|known| known < offset) {
             let latest = Spec::Bound(OffsetBound::Latest.into());
-            let end = find_offset(session, &led.cluster, self.topic, at, latest).await?;
+            let end = find_offset(
+                session,
+                &led.cluster,
+                self.topic,
+                at,
+                latest,
+                Isolation::ReadUncommitted,
+            )
+            .await?;
             if offset > end {
                 let message = format!(
                     "offset {offset} is beyond the end offset {end} of {}/{}",

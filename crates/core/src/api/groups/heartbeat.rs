@@ -157,6 +157,9 @@ fn heartbeat_response(group: &Group, member: &Member) -> HeartbeatResponse {
     let (mut assignment, mut revoking) = (Vec::new(), Vec::new());
     for ((topic, partition), holding) in &member.holdings {
         let Some(name) = group.topic_name(*topic) else { continue };
+        if !holding.revoking && group.is_withheld(*topic, *partition, holding) {
+            continue;
+        }
         let committed = group.committed(*topic, *partition).filter(|_| !holding.revoking);
         let assigned = AssignedPartition {
             topic: name.to_string(),

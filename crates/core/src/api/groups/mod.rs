@@ -19,7 +19,7 @@ use crate::coordinator::{LocalCoordinator, not_coordinator};
 use crate::{Error, invalid};
 
 /// Validates the group id of a request.
-fn group_name(id: &str) -> Result<GroupName, Error> {
+pub(super) fn group_name(id: &str) -> Result<GroupName, Error> {
     let rejected = |err: InvalidGroupText| Error::new(ErrorCode::InvalidGroupId, err.to_string());
     GroupName::new(id).map_err(rejected)
 }

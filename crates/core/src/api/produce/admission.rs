@@ -10,13 +10,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tidelog_proto::v1::Error;
 use tidelog_types::batch::{self, Batch, BatchError, Codec, Info, Rules};
-use tidelog_types::{ErrorCode, FeatureLevel, RaftGroupId, Term, Timestamp};
+use tidelog_types::transaction::{ProducerIdentity, TransactionNumber};
+use tidelog_types::{ErrorCode, FeatureLevel, RaftGroupId, Term, Timestamp, TransactionalId};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
+use super::InTransaction;
 use super::errors::invalid_batch;
 use crate::api::{Session, exhausted, task_failed};
 use crate::cluster::Cluster;
+use crate::coordinator::transactions::Enlistment;
 use crate::limits;
 use crate::limits::budget::Reservation;
 use crate::replicas::hosted::{BatchRules, Replica};
@@ -31,9 +34,19 @@ pub(super) struct Reserved {
     /// broker's.
     pub(super) memory: (Reservation, Reservation),
     pub(super) deadline: Instant,
+    pub(super) transaction: Option<(TransactionalId, Enlistment)>,
+    /// The producer in the batch's header, which is not verified yet.
+    pub(super) producer: Option<ProducerIdentity>,
     batch: Bytes,
     codec: Codec,
     rules: Rules,
+}
+
+/// A batch that is ready to be queued at its partition.
+pub(super) struct Prepared {
+    pub(super) batch: Batch,
+    /// The transaction that the batch may open.
+    pub(super) number: Option<TransactionNumber>,
 }
 
 impl Reserved {
@@ -44,17 +57,31 @@ impl Reserved {
         cluster: Arc<Cluster>,
         group: RaftGroupId,
         batch: Bytes,
+        transaction: Option<InTransaction<'_>>,
         deadline: Instant,
     ) -> Result<Self, Error> {
+        let transaction = transaction.map(|it| it.authorize(session)).transpose()?;
         let (replica, leadership) = cluster.serving(group)?;
-        let rules = rules(session, replica.batch_rules());
+        let topic_rules = replica.batch_rules();
+        if transaction.is_some() && !topic_rules.is_durable {
+            let message = format!(
+                "topic {} has durability=replicated, but transactions need fsync",
+                replica.topic
+            );
+            return Err(Error::new(ErrorCode::InvalidRecord, message));
+        }
+        let mut rules = rules(session, topic_rules);
+        rules.is_transactional = transaction.is_some();
         if batch.len() > rules.batch_bytes_max {
             let (bytes, bytes_max) = (batch.len(), rules.batch_bytes_max);
             return Err(invalid_batch(BatchError::TooLarge { bytes, bytes_max }));
         }
         // Ignore a malformed header here. Validation reports it later, after it has verified the
         // checksum.
-        let codec = Info::read(&batch).map_or(Codec::None, |info| info.codec);
+        let info = Info::read(&batch).ok();
+        let codec = info.map_or(Codec::None, |info| info.codec);
+        let producer =
+            info.map(|info| ProducerIdentity::new(info.producer_id, info.producer_epoch));
         require_feature_level(&cluster, codec)?;
         let core = &session.core;
         let share = replica.share.reserve(batch.len());
@@ -66,22 +93,47 @@ impl Reserved {
              (limits.in_flight_bytes): retry later",
             )
         })?;
-        Ok(Self { cluster, replica, term: leadership.term, memory, deadline, batch, codec, rules })
+        let term = leadership.term;
+        Ok(Self {
+            cluster,
+            replica,
+            term,
+            memory,
+            deadline,
+            transaction,
+            producer,
+            batch,
+            codec,
+            rules,
+        })
     }
 
-    pub(super) fn is_compressed(&self) -> bool {
+    /// Validates the batch, and asks the coordinator if the batch would open a transaction.
+    pub(super) async fn prepare(&self, session: &Session) -> Result<Prepared, Error> {
+        let batch = self.validate(session).await?;
+        Ok(Prepared { batch, number: self.enlist(session).await? })
+    }
+
+    /// Like [`Reserved::prepare`], but returns `None` if that would have to wait.
+    pub(super) fn prepare_now(&self) -> Option<Result<Prepared, Error>> {
+        let must_wait = self.is_compressed() || self.opening_producer().is_some();
+        (!must_wait)
+            .then(|| self.validate_uncompressed().map(|batch| Prepared { batch, number: None }))
+    }
+
+    fn is_compressed(&self) -> bool {
         self.codec != Codec::None
     }
 
     /// Validates an uncompressed batch on the calling thread.
-    pub(super) fn validate_uncompressed(&self) -> Result<Batch, Error> {
+    fn validate_uncompressed(&self) -> Result<Batch, Error> {
         assert!(!self.is_compressed(), "async workers never decompress");
         batch::validate(self.batch.clone(), &self.rules).map_err(invalid_batch)
     }
 
     /// Validates the batch, whether it is compressed or not. Fails if a compressed batch is not
     /// validated by the produce request's deadline.
-    pub(super) async fn validate(&self, session: &Session) -> Result<Batch, Error> {
+    async fn validate(&self, session: &Session) -> Result<Batch, Error> {
         if !self.is_compressed() {
             return self.validate_uncompressed();
         }

@@ -31,6 +31,12 @@ pub(super) fn append_error(
         ProposeError::Rejected(code @ ErrorCode::UnknownProducerId) => {
             (code, "the partition has no state for this producer, expected sequence 0".to_owned())
         }
+        ProposeError::Rejected(code @ ErrorCode::InvalidProducerEpoch) => {
+            (code, "the transaction of this epoch has ended".to_owned())
+        }
+        ProposeError::Rejected(code @ ErrorCode::InvalidTxnState) => {
+            (code, "the batch is not part of the producer's open transaction".to_owned())
+        }
         ProposeError::Sequence { code, epoch, next_sequence } => {
             let problem = match code {
                 ErrorCode::DuplicateSequence => format!(

@@ -7,6 +7,7 @@
 mod admission;
 mod errors;
 mod order;
+mod transaction;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,15 +17,16 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use tidelog_proto::v1::{Appended, Error, InitProducerRequest, InitProducerResponse};
 use tidelog_raft::{PendingAppend, ProposeError};
-use tidelog_types::batch::{Batch, Info, TimestampType};
+use tidelog_types::batch::{Info, TimestampType};
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch, RaftGroupId, Term, Timestamp, failpoint};
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout_at};
 
-use self::admission::Reserved;
+use self::admission::{Prepared, Reserved};
 use self::errors::append_error;
 pub(super) use self::errors::{invalid_batch, propose_error};
 use self::order::{Admitted, Validations};
+pub use self::transaction::InTransaction;
 use super::position::fresh_view;
 
 use super::{PartitionRef, Session, exhausted, invalid, time};
@@ -90,9 +92,10 @@ impl Appender {
         &mut self,
         at: PartitionRef<'_>,
         batch: Bytes,
+        transaction: Option<InTransaction<'_>>,
         timeout_ms: u32,
     ) -> impl Future<Output = Result<Appended, Error>> + Send + use<> {
-        let admitted = self.admit(at, batch, timeout_ms);
+        let admitted = self.admit(at, batch, transaction, timeout_ms);
         acknowledge(self.session.clone(), admitted).map_ok(|ack| ack.appended)
     }
 
@@ -112,13 +115,15 @@ impl Appender {
         &mut self,
         at: PartitionRef<'_>,
         batch: Bytes,
+        transaction: Option<InTransaction<'_>>,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Ack, Error>> {
         let mut backoff = limits::Backoff::default();
         loop {
             std::future::poll_fn(|cx| self.validations.poll_ready(cx)).await;
             let left = deadline.saturating_duration_since(Instant::now()).min(limits::TIMEOUT_MAX);
-            let admitted = self.admit(at, batch.clone(), (left.as_millis() as u32).max(1));
+            let admitted =
+                self.admit(at, batch.clone(), transaction, (left.as_millis() as u32).max(1));
             let is_limited = matches!(&admitted, Err(Rejected::Because(error)) if error.error_code() == Ok(ErrorCode::ResourceExhausted));
             if !is_limited || !backoff.wait(deadline).await {
                 return acknowledge(self.session.clone(), admitted).boxed();
@@ -130,6 +135,7 @@ impl Appender {
         &mut self,
         at: PartitionRef<'_>,
         batch: Bytes,
+        transaction: Option<InTransaction<'_>>,
         timeout_ms: u32,
     ) -> Result<Admitted, Rejected> {
         let session = &self.session;
@@ -141,7 +147,7 @@ impl Appender {
             return Err(Rejected::Unknown { cluster, topic, partition: at.partition, topic_id });
         };
         let bytes = batch.len();
-        let reserved = Reserved::new(session, cluster, group, batch, deadline)?;
+        let reserved = Reserved::new(session, cluster, group, batch, transaction, deadline)?;
         let admitted = self.validations.admit(session, reserved)?;
         session.charge(QuotaKey::ProduceRate, bytes);
         Ok(admitted)
@@ -235,10 +241,12 @@ pub(super) async fn append(
     cluster: &Arc<Cluster>,
     group: RaftGroupId,
     batch: Bytes,
+    transaction: Option<InTransaction<'_>>,
     deadline: Instant,
 ) -> Result<Appended, Error> {
-    let reserved = Reserved::new(session, Arc::clone(cluster), group, batch, deadline)?;
-    let batch = reserved.validate(session).await?;
+    let reserved =
+        Reserved::new(session, Arc::clone(cluster), group, batch, transaction, deadline)?;
+    let batch = reserved.prepare(session).await?;
     Ok(QueuedBatch::enqueue(session, reserved, batch)?.outcome(session).await?.appended)
 }
 
@@ -258,14 +266,18 @@ fn apply_rate_limit(replica: &Replica, bytes: usize) -> Result<Option<Instant>, 
 
 impl QueuedBatch {
     /// Queues a validated batch at its partition. The order of the calls is the order in the log.
-    fn enqueue(session: &Session, reserved: Reserved, batch: Batch) -> Result<Self, Error> {
-        let Reserved { cluster, replica, term, memory, deadline, .. } = reserved;
+    fn enqueue(session: &Session, reserved: Reserved, prepared: Prepared) -> Result<Self, Error> {
+        let Reserved { cluster, replica, term, memory, deadline, transaction, .. } = reserved;
+        let Prepared { batch, number } = prepared;
         let partition = replica.partition().ok_or_else(|| cluster.not_leader(replica.group))?;
         let timestamp_type = batch.view().timestamp_type();
         let (info, batch) = (batch.info(), batch.into_bytes());
         let ack_at = apply_rate_limit(&replica, batch.len());
         let ack_at = ack_at.inspect_err(|_| session.core.counters.produce_throttled.add(1))?;
-        let pending = partition.enqueue(batch, info, memory);
+        let pending = match transaction {
+            Some(_) => partition.enqueue_transactional(batch, info, number, memory),
+            None => partition.enqueue(batch, info, memory),
+        };
         let pending =
             pending.map_err(|err| propose_error(session, &cluster, replica.group, &err))?;
         let queued_at = Instant::now();

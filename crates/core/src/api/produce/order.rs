@@ -1,4 +1,5 @@
-//! Keeps the batches of a produce stream in order while some of them are being validated.
+//! Keeps the batches of a produce stream in order while some of them are being validated, or wait
+//! for their transaction's coordinator.
 //!
 //! Each waiting batch has a task, which validates the batch, waits for the previous batch's task,
 //! and then queues the batch at its partition. The tasks run even when the stream is not polled.
@@ -51,16 +52,17 @@ impl Validations {
         session: &Session,
         reserved: Reserved,
     ) -> Result<Admitted, Error> {
-        if self.tasks.is_empty() && !reserved.is_compressed() {
-            let batch = reserved.validate_uncompressed()?;
-            return QueuedBatch::enqueue(session, reserved, batch).map(Admitted::Now);
+        if self.tasks.is_empty()
+            && let Some(prepared) = reserved.prepare_now()
+        {
+            return QueuedBatch::enqueue(session, reserved, prepared?).map(Admitted::Now);
         }
         let (done, newest_done) = oneshot::channel();
         let previous_done = self.newest_done.replace(newest_done);
         let (result, later) = oneshot::channel();
         let session = session.clone();
         self.tasks.push(tokio::spawn(async move {
-            let validated = reserved.validate(&session).await;
+            let validated = reserved.prepare(&session).await;
             // Wait for the previous batch's task even if this batch is invalid. The next batch
             // waits only for this task, so finishing early would let it overtake the previous
             // batch.

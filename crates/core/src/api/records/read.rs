@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::{RETRY_DELAY, may_retry, remote_leader};
 use crate::api::fetch::{READ_BYTES_MIN, Reader, Start};
 use crate::api::produce::invalid_batch;
-use crate::api::{Class, Session, size, task_failed, time};
+use crate::api::{Class, Session, isolation, size, task_failed, time};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::{GaugeGuard, Reservation, limits};
@@ -140,15 +140,14 @@ async fn fetch_local(
     bounds: &FetchLimits,
 ) -> Result<Fetched, Error> {
     let position = request.start.and_then(|start| start.spec);
-    let mut reader =
-        Reader::open(session, Arc::clone(cluster), group, Start { position, ..Start::default() })
-            .await?
-            .short_lived();
+    let start = Start { position, isolation: isolation(request.isolation)?, ..Start::default() };
+    let mut reader = Reader::open(session, Arc::clone(cluster), group, start).await?.short_lived();
     reader.wait_for_records(Instant::now() + bounds.wait).await;
     // Count this call against the limit of concurrent calls only after the wait, so that idle
     // consumers do not block other calls.
     let permit = session.admit(Class::Records)?;
-    let (crate::Fetched { batches, mut memory }, next) = reader.read_batches(bounds.bytes).await?;
+    let (crate::Fetched { batches, mut memory, .. }, next) =
+        reader.read_batches(bounds.bytes).await?;
     let read: Vec<_> = batches.into_iter().map(SharedBatch::into_bytes).collect();
     let (start, batches, bytes_max) = (reader.next_offset(), read.len(), memory.bytes());
     let decompress_permit = Arc::clone(&session.core.decompression_slots).acquire_owned().await;

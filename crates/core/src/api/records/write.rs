@@ -20,7 +20,8 @@ use tidelog_types::{BrokerId, ErrorCode, ProducerEpoch, ProducerId, RaftGroupId,
 use tokio::time::{Instant, sleep};
 
 use super::{RETRY_DELAY, may_retry, remote_leader};
-use crate::api::produce::{append, deadline, invalid_batch};
+use crate::api::produce::{InTransaction, append, deadline, invalid_batch};
+use crate::api::transactions::authorized_id;
 use crate::api::{Class, Session, at_most, invalid};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
@@ -43,6 +44,9 @@ pub(crate) async fn produce(
     let sequence = sequence(&request)?;
     let until = Instant::now() + deadline(request.timeout_ms)?;
     session.authorize(Operation::Write, Resource::Topic(&request.topic))?;
+    if !request.transactional_id.is_empty() {
+        authorized_id(session, Operation::Write, &request.transactional_id)?;
+    }
     // A call that waits for its quota holds a permit, because its records take memory.
     let _permit = session.admit(Class::Records)?;
     session
@@ -65,7 +69,7 @@ pub(crate) async fn produce(
         async move {
             let records: Vec<_> = indexes.iter().map(|n| &request.records[*n]).collect();
             let written =
-                write(session, cluster, &request.topic, partition, &records, sequence, until).await;
+                write(session, cluster, request, partition, &records, sequence, until).await;
             (indexes, written)
         }
     });
@@ -85,7 +89,14 @@ pub(crate) async fn produce(
 /// Validates and returns the producer id, epoch and base sequence of a request. Returns `None` if
 /// the request is not idempotent.
 fn sequence(request: &ProduceRecordsRequest) -> Result<Option<Sequence>, Error> {
-    let Some(sequence) = &request.sequence else { return Ok(None) };
+    let Some(sequence) = &request.sequence else {
+        return match request.transactional_id.is_empty() {
+            true => Ok(None),
+            false => {
+                Err(invalid("a request that sets `transactional_id` must also set `sequence`"))
+            }
+        };
+    };
     if request.partition.is_none() {
         return Err(invalid(
             "a request that sets `sequence` must also set `partition`: sequence numbers are counted per partition",
@@ -120,22 +131,23 @@ fn choose_partitions(
 async fn write(
     session: &Session,
     cluster: &Arc<Cluster>,
-    topic: &str,
+    request: &ProduceRecordsRequest,
     partition: u32,
     records: &[&Record],
     sequence: Option<Sequence>,
     until: Instant,
 ) -> Result<i64, Error> {
-    let batch = encode(records, sequence, cluster.node.now())?;
-    let group = cluster.find(topic, partition, "")?;
+    let transaction = InTransaction::native(&request.transactional_id);
+    let batch = encode(records, sequence, transaction, cluster.node.now())?;
+    let group = cluster.find(&request.topic, partition, "")?;
     loop {
         let written = match remote_leader(session, cluster, group) {
-            None => {
-                append(session, cluster, group, batch.clone(), until).await.map(|it| it.base_offset)
-            }
+            None => append(session, cluster, group, batch.clone(), transaction, until)
+                .await
+                .map(|it| it.base_offset),
             Some(leader) => {
                 let idempotent = sequence.map(|_| batch.clone());
-                forward(cluster, leader, topic, group, records, idempotent, until).await
+                forward(cluster, leader, request, group, records, idempotent, until).await
             }
         };
         match written {
@@ -154,7 +166,7 @@ async fn write(
 async fn forward(
     cluster: &Cluster,
     leader: BrokerId,
-    topic: &str,
+    original: &ProduceRecordsRequest,
     group: RaftGroupId,
     records: &[&Record],
     batch: Option<Bytes>,
@@ -162,11 +174,19 @@ async fn forward(
 ) -> Result<i64, Error> {
     let timeout = until - Instant::now();
     let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
-    let (topic, partition) = (topic.to_owned(), group.partition.0);
+    let (topic, partition) = (original.topic.clone(), group.partition.0);
+    let transactional_id = original.transactional_id.clone();
     let written = if let Some(batch) = batch {
         let topic_id = group.topic.to_string();
-        let request =
-            ProduceRequest { correlation_id: 0, topic, partition, batch, timeout_ms, topic_id };
+        let request = ProduceRequest {
+            correlation_id: 0,
+            topic,
+            partition,
+            batch,
+            timeout_ms,
+            topic_id,
+            transactional_id,
+        };
         let response = cluster.forward(leader, &request, timeout + GRACE).await;
         response.map_err(|err| err.or_else(outcome_unknown))?.result.map(|result| match result {
             ProduceResult::Appended(appended) => Ok(appended.base_offset),
@@ -175,8 +195,14 @@ async fn forward(
     } else {
         let records = records.iter().copied().cloned().collect();
         let partition = Some(partition);
-        let request =
-            ProduceRecordsRequest { topic, partition, records, timeout_ms, sequence: None };
+        let request = ProduceRecordsRequest {
+            topic,
+            partition,
+            records,
+            timeout_ms,
+            sequence: None,
+            transactional_id,
+        };
         let response = cluster.forward(leader, &request, timeout + GRACE).await;
         let results = response.map_err(|err| err.or_else(outcome_unknown))?.results;
         results.into_iter().next().and_then(|first| first.result).map(|result| match result {
@@ -196,7 +222,12 @@ fn outcome_unknown(reason: String) -> Error {
     Error::new(ErrorCode::RequestTimedOut, message)
 }
 
-fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Result<Bytes, Error> {
+fn encode(
+    records: &[&Record],
+    sequence: Option<Sequence>,
+    transaction: Option<InTransaction<'_>>,
+    now: Timestamp,
+) -> Result<Bytes, Error> {
     let mut builder = Builder::new();
     for record in records {
         let headers: Vec<_> =
@@ -217,5 +248,9 @@ fn encode(records: &[&Record], sequence: Option<Sequence>, now: Timestamp) -> Re
         }
         builder.push(&new).map_err(invalid_batch)?;
     }
-    builder.finish(Codec::None, sequence).map_err(invalid_batch)
+    let batch = match sequence.filter(|_| transaction.is_some()) {
+        Some(sequence) => builder.finish_transactional(Codec::None, sequence),
+        None => builder.finish(Codec::None, sequence),
+    };
+    batch.map_err(invalid_batch)
 }

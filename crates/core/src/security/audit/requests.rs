@@ -77,6 +77,10 @@ audited! {
         |it| [()], |()| Change::new("RemoveBroker", "Broker", it.broker_id, "");
     DeleteGroupRequest -> DeleteGroupResponse:
         |it| [()], |()| Change::new("DeleteGroup", "Group", &it.group_id, "");
+    AbortTransactionRequest -> AbortTransactionResponse:
+        |it| [()], |()| Change::new("AbortTransaction", "TransactionalId", &it.transactional_id, "");
+    AbortOrphanedTransactionRequest -> AbortOrphanedTransactionResponse:
+        |it| [()], |()| Change::topic("AbortOrphanedTransaction", &it.topic, format!("partition={} producer={}", it.partition, it.producer_id));
     DeleteOffsetsRequest -> DeleteOffsetsResponse:
         |it| &it.partitions, |one| offsets("DeleteOffsets", &it.group_id, &one.topic, format!("partition={}", one.partition)),
         error v1::DeleteOffsetsResult { error: Some(error) } => error;

@@ -30,7 +30,7 @@ use tracing::{debug, error};
 
 use self::openraft_calls::{machine, propose};
 use self::queue::AppendQueue;
-use self::requests::{Append, Appended, ControlRequest, ProposeError, Reply};
+use self::requests::{Append, AppendKind, Appended, ControlRequest, ProposeError, Reply};
 use self::steady_clock::SteadyClock;
 use crate::config::{Proposal, Records};
 use crate::environment::clock::Clock;
@@ -258,12 +258,12 @@ impl SequencerTask {
     /// proposes it.
     async fn take(&mut self, first: Append, slot: Slot) {
         let mut next = Some(first);
-        while let Some(Append { batch, info, reply }) = next {
+        while let Some(Append { batch, info, kind, reply }) = next {
             if self.has_sequencer() {
                 if !self.open.has_capacity(&batch, &info) {
                     self.seal(Slot::default()).await;
                 }
-                self.offer(batch, info, reply);
+                self.offer(batch, info, kind, reply);
             } else {
                 reply.send(Err(self.rejection()));
             }
@@ -304,10 +304,15 @@ impl SequencerTask {
         }
     }
 
-    fn offer(&mut self, batch: Bytes, info: Info, reply: Reply) {
-        let now = self.clock.now();
+    fn offer(&mut self, batch: Bytes, info: Info, kind: AppendKind, reply: Reply) {
+        let now = self.steady_clock.read(self.clock.now());
         let sequencer = self.sequencer.as_mut().expect("checked by the caller");
-        let answer = match sequencer.offer(&info, self.steady_clock.read(now)) {
+        let decision = match kind {
+            AppendKind::Plain => sequencer.offer(&info, now),
+            AppendKind::Transactional(number) => sequencer.offer_transactional(&info, number, now),
+            AppendKind::Marker(marker) => sequencer.offer_marker(&marker),
+        };
+        let answer = match decision {
             Decision::Append { ticket } => {
                 self.open.bytes += batch.len();
                 self.open.offsets += u64::from(info.count);
@@ -324,11 +329,20 @@ impl SequencerTask {
                 Ok(Appended { base_offset, append_time, duplicate: true })
             }
             Decision::Hold => Err(ProposeError::Retry),
+            Decision::Reject(
+                code @ (ErrorCode::ResourceExhausted | ErrorCode::InvalidTxnState),
+            ) => Err(ProposeError::Rejected(code)),
             Decision::Reject(code) => Err(match sequencer.expected(info.producer_id) {
-                Some((epoch, next_sequence)) if code != ErrorCode::ResourceExhausted => {
+                // A marker has fenced the producer, so its sequence number no longer matters.
+                Some((epoch, _))
+                    if code == ErrorCode::InvalidProducerEpoch && epoch <= info.producer_epoch =>
+                {
+                    ProposeError::Rejected(code)
+                }
+                Some((epoch, next_sequence)) => {
                     ProposeError::Sequence { code, epoch, next_sequence }
                 }
-                _ => ProposeError::Rejected(code),
+                None => ProposeError::Rejected(code),
             }),
         };
         reply.send(answer);

@@ -6,6 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 use tidelog_state::partition::Command;
 use tidelog_types::batch::Info;
+use tidelog_types::transaction::{Marker, TransactionNumber};
 use tidelog_types::{ErrorCode, NodeId, Offset, ProducerEpoch, Timestamp};
 use tokio::sync::oneshot;
 
@@ -85,8 +86,18 @@ pub(crate) struct Append {
     pub(crate) batch: Bytes,
     /// The batch's header.
     pub(crate) info: Info,
+    pub(crate) kind: AppendKind,
     /// Receives the result.
     pub(crate) reply: Reply,
+}
+
+/// The part that a queued batch plays in a transaction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum AppendKind {
+    Plain,
+    /// Records of a transaction, with its number if the coordinator was asked for it.
+    Transactional(Option<TransactionNumber>),
+    Marker(Marker),
 }
 
 /// A request other than an append, such as a command to replicate. It has priority over queued

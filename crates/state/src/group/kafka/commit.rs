@@ -1,6 +1,8 @@
 //! Offset commits of Kafka clients. Unlike in Tidelog's own API, a commit can lower the committed
 //! offset, because that is how Kafka's clients and tools rewind a group.
 
+use std::collections::BTreeSet;
+
 use tidelog_types::{ErrorCode, InstanceId, MemberId, Timestamp};
 
 use super::{Phase, unknown_member};
@@ -27,11 +29,18 @@ impl Group {
         if offsets.iter().any(OffsetChange::is_deletion) {
             self.prune_names();
         }
+        // As in Kafka, this commit wins over the earlier ones of open transactions. The coordinator
+        // wakes no member for a commit, so a waiting one notices at its next heartbeat.
+        if !self.staged.is_empty() {
+            let stored = offsets.iter().zip(&results).filter(|(_, result)| result.is_ok());
+            let stored: BTreeSet<_> = stored.map(|(change, _)| change.key()).collect();
+            self.discard_staged(|_, partition| stored.contains(partition));
+        }
         let changed = results.iter().any(Result::is_ok);
         Ok((Outcome::Committed(results), changed))
     }
 
-    fn check_kafka_committer(
+    pub(in crate::group) fn check_kafka_committer(
         &self,
         id: &MemberId,
         instance: Option<&InstanceId>,
@@ -92,7 +101,7 @@ impl OffsetChange {
     /// Whether the offset is negative, which deletes the committed offset. Clients see the same
     /// result as with Kafka, which stores the negative offset: they read it as "no committed
     /// offset".
-    const fn is_deletion(&self) -> bool {
+    pub(in crate::group) const fn is_deletion(&self) -> bool {
         self.offset.to_wire() < 0
     }
 }

@@ -77,7 +77,7 @@ impl Group {
     /// unless it had Kafka members: then it stays until [`KafkaCommand::Forget`] drops it.
     #[must_use]
     pub fn is_vacant(&self) -> bool {
-        self.member_count() == 0 && self.offsets.is_empty()
+        self.member_count() == 0 && self.offsets.is_empty() && self.staged.is_empty()
     }
 
     /// Checks that the group can accept a member that uses server-side assignment. Such members

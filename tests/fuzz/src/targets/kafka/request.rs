@@ -88,5 +88,7 @@ fn encode(Decoded { header, request, .. }: &Decoded) -> Frame {
         AlterPartitionReassignments ListPartitionReassignments OffsetDelete DescribeQuorum
         DescribeCluster ConsumerGroupHeartbeat ConsumerGroupDescribe DescribeClientQuotas
         AlterClientQuotas DescribeUserScramCredentials AlterUserScramCredentials
+        AddPartitionsToTxn AddOffsetsToTxn EndTxn TxnOffsetCommit DescribeProducers
+        DescribeTransactions ListTransactions
     }
 }

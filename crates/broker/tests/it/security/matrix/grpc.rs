@@ -8,6 +8,7 @@ use tidelog_proto::v1::log_service_client::LogServiceClient as Log;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient as Metadata;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient as Security;
 use tidelog_proto::v1::topic_admin_service_client::TopicAdminServiceClient as Topics;
+use tidelog_proto::v1::transaction_service_client::TransactionServiceClient as Transactions;
 use tidelog_proto::v1::*;
 use tidelog_types::acl::AclOperation::{
     Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
@@ -15,7 +16,7 @@ use tidelog_types::acl::AclOperation::{
 use tidelog_types::acl::ResourceType;
 use tonic::{Response, Status, Streaming};
 
-use super::{ABSENT, GROUP, Kind, Row, on_group};
+use super::{ABSENT, GROUP, Kind, Row, TRANSACTIONAL_ID, on_group, on_transactional_id};
 use crate::kafka::client::TOPIC;
 use crate::security::guarded::{on_cluster, on_topic, one_record};
 use crate::with;
@@ -44,6 +45,10 @@ async fn first<T>(call: Result<Response<Streaming<T>>, Status>) -> Result<Respon
 
 pub(super) fn commit() -> CommitOffsetsRequest {
     with!(CommitOffsetsRequest { group_id: GROUP, offsets: [with!(OffsetCommit { topic: TOPIC })] })
+}
+
+pub(super) fn init_transactions() -> InitTransactionsRequest {
+    with!(InitTransactionsRequest { transactional_id: TRANSACTIONAL_ID, timeout_ms: 60_000_u32 })
 }
 
 fn partition() -> TopicPartition {
@@ -104,6 +109,23 @@ pub(super) fn rows() -> Vec<Row> {
         "DescribeGroup" Groups.describe_group(with!(DescribeGroupRequest { group_id: GROUP })),
             [on_group(Describe)], Forwarded("coordinator");
         "DeleteGroup" Groups.delete_group(with!(DeleteGroupRequest { group_id: ABSENT })), [(Delete, ResourceType::Group, ABSENT)];
+
+        "InitTransactions" Transactions.init_transactions(init_transactions()), [on_transactional_id(Write)], Forwarded("producer_id");
+        "CommitTransactionOffsets" Transactions.commit_transaction_offsets(with!(CommitTransactionOffsetsRequest {
+            transactional_id: TRANSACTIONAL_ID, producer: ProducerIdentity::default(), commit: commit()
+        })), [on_transactional_id(Write), on_group(Read), on_topic(Read)];
+        "EndTransaction" Transactions.end_transaction(with!(EndTransactionRequest {
+            transactional_id: TRANSACTIONAL_ID, producer: ProducerIdentity::default()
+        })), [on_transactional_id(Write)];
+        "AbortTransaction" Transactions.abort_transaction(with!(AbortTransactionRequest { transactional_id: TRANSACTIONAL_ID })),
+            [on_transactional_id(Write)];
+        "DescribeTransaction" Transactions.describe_transaction(with!(DescribeTransactionRequest { transactional_id: TRANSACTIONAL_ID })),
+            [on_transactional_id(Describe)], Forwarded("TransactionListing");
+        "ListTransactions" Transactions.list_transactions(ListTransactionsRequest::default()),
+            [on_transactional_id(Describe)], Filtered(TRANSACTIONAL_ID);
+        "ListOpenTransactions" Transactions.list_open_transactions(with!(ListOpenTransactionsRequest { topic: TOPIC })),
+            [on_topic(Read)], Forwarded("transactions");
+        "AbortOrphanedTransaction" Transactions.abort_orphaned_transaction(with!(AbortOrphanedTransactionRequest { topic: TOPIC })), alter;
 
         "CreateTopics" Admin.create_topics(with!(CreateTopicsRequest { topics: [with!(NewTopic { name: TOPIC })] })), [on_topic(Create)];
         "CreatePartitions" Admin.create_partitions(with!(CreatePartitionsRequest { topics: [with!(NewPartitions { topic: TOPIC })] })),

@@ -10,7 +10,7 @@ use tidelog_types::acl::AclOperation::{
 };
 use tidelog_types::acl::ResourceType;
 
-use super::{ABSENT, GROUP, Kind, Row, on_group};
+use super::{ABSENT, GROUP, Kind, Row, TRANSACTIONAL_ID, on_group, on_transactional_id};
 use crate::kafka::client::{Client, TOPIC, fetch_request, metadata_request, produce_request};
 use crate::records::batch;
 use crate::security::guarded::{Guarded, Right, on_cluster, on_topic, plain};
@@ -50,7 +50,7 @@ fn row<C: Call<Response: Debug> + Clone + 'static>(request: C, rights: &[Right])
     }
 }
 
-/// A row for a request whose topics only the group's coordinator looks at. It goes to all brokers.
+/// A row for a request whose topics only a coordinator looks at. It goes to all brokers.
 fn to_all<C: Call<Response: Debug> + Clone + 'static>(request: C, rights: &[Right]) -> Row {
     let row = row(request.clone(), rights);
     let call: super::Caller = Box::new(move |cluster, _, token| {
@@ -75,7 +75,10 @@ fn open<C: Call<Response: Debug> + Clone + 'static>(request: C) -> Row {
 }
 
 pub(super) fn rows() -> Vec<Row> {
-    [records(), groups(), topics(), configs(), cluster()].into_iter().flatten().collect()
+    [records(), groups(), transactions(), topics(), configs(), cluster()]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn records() -> Vec<Row> {
@@ -156,6 +159,43 @@ fn groups() -> Vec<Row> {
             with!(DeleteGroupsRequest { groups_names: [ABSENT.into()] }),
             &[(Delete, ResourceType::Group, ABSENT)],
         ),
+    ]
+}
+
+fn transactions() -> Vec<Row> {
+    let (id, write) = (TRANSACTIONAL_ID, on_transactional_id(Write));
+    let init = with!(InitProducerIdRequest {
+        transactional_id: id.to_owned(),
+        transaction_timeout_ms: 60_000
+    });
+    let added =
+        with!(add_partitions_to_txn::AddPartitionsToTxnTopic { name: TOPIC, partitions: [0] });
+    let committed = with!(txn_offset_commit::TxnOffsetCommitRequestTopic {
+        name: TOPIC,
+        partitions: [Default::default()]
+    });
+    let commit = with!(TxnOffsetCommitRequest {
+        transactional_id: id,
+        group_id: GROUP,
+        topics: [committed]
+    });
+    let described = with!(describe_producers::TopicRequest { name: TOPIC, partition_indexes: [0] });
+    let describe = on_transactional_id(Describe);
+    vec![
+        Row { name: "InitProducerId with a transactional id", ..row(init, &[write]) },
+        to_all(
+            with!(AddPartitionsToTxnRequest { transactional_id: id, topics: [added] }),
+            &[write, on_topic(Write)],
+        ),
+        row(
+            with!(AddOffsetsToTxnRequest { transactional_id: id, group_id: GROUP }),
+            &[write, on_group(Read)],
+        ),
+        to_all(commit, &[write, on_group(Read), on_topic(Read)]),
+        row(with!(EndTxnRequest { transactional_id: id }), &[write]),
+        row(with!(DescribeTransactionsRequest { transactional_ids: [id.to_owned()] }), &[describe]),
+        Row { kind: Kind::Filtered(id), ..to_all(ListTransactionsRequest::default(), &[describe]) },
+        row(with!(DescribeProducersRequest { topics: [described] }), &[on_topic(Read)]),
     ]
 }
 

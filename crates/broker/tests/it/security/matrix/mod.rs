@@ -14,6 +14,7 @@ use prost_types::FileDescriptorSet;
 use tidelog_broker::config::AuthorizationMode;
 use tidelog_kafka::ApiKey;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
+use tidelog_proto::v1::transaction_service_client::TransactionServiceClient;
 use tidelog_proto::v1::{CreateUserRequest, ListGroupsRequest};
 use tidelog_types::acl::{AclOperation, ResourceType};
 
@@ -27,6 +28,12 @@ const ABSENT: &str = "absent";
 
 const fn on_group(operation: AclOperation) -> Right {
     (operation, ResourceType::Group, GROUP)
+}
+
+const TRANSACTIONAL_ID: &str = "teller";
+
+const fn on_transactional_id(operation: AclOperation) -> Right {
+    (operation, ResourceType::TransactionalId, TRANSACTIONAL_ID)
 }
 
 /// Makes a call on a broker with a token, and returns the response as text.
@@ -62,8 +69,13 @@ enum Outcome {
 
 impl Row {
     fn outcome(&self, response: &str) -> Outcome {
-        let denials =
-            ["_AUTHORIZATION_FAILED", "error_code: 29,", "error_code: 30,", "error_code: 31,"];
+        let denials = [
+            "_AUTHORIZATION_FAILED",
+            "error_code: 29,",
+            "error_code: 30,",
+            "error_code: 31,",
+            "error_code: 53,",
+        ];
         let is_denied = denials.iter().any(|denial| response.replace(" }", ",").contains(denial));
         match self.kind {
             _ if response.contains("UNAUTHENTICATED") => Outcome::Unauthenticated,
@@ -132,6 +144,8 @@ async fn every_cell_is_as_documented_on_every_broker() {
             && groups.list_groups(ListGroupsRequest::default()).await.is_ok()
     })
     .await;
+    let mut transactions = TransactionServiceClient::new(cluster.connect(1, ADMIN).await);
+    transactions.init_transactions(grpc::init_transactions()).await.unwrap();
     let rows: Vec<_> = grpc::rows().into_iter().chain(kafka::rows()).collect();
     let sets =
         rows.iter().flat_map(|row| row.insufficient().into_iter().chain([row.rights.clone()]));

@@ -11,11 +11,12 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 | Caller | gRPC | Kafka |
 |---|---|---|
 | No credentials, or wrong ones | `UNAUTHENTICATED` | The connection is closed, after `SASL_AUTHENTICATION_FAILED` if the client used SASL |
-| Lacks a permission | `TOPIC_`, `GROUP_` or `CLUSTER_AUTHORIZATION_FAILED` | The same |
+| Lacks a permission | `TOPIC_`, `GROUP_`, `TRANSACTIONAL_ID_` or `CLUSTER_AUTHORIZATION_FAILED` | The same |
 | Has the permissions, or is an administrator | Allowed | Allowed |
 
 - A listing leaves out what the caller may not describe.
 - `Create` on the cluster allows creating any topic, and `IdempotentWrite` on the cluster allows getting a producer id.
+- Producing in a transaction also needs `Write` on the transactional id.
 - gRPC's `DescribeTopics` includes the topic's configs, because producers need them.
 - gRPC health checks and reflection, `/healthz` and `/readyz` need no credentials. `/metrics` needs `Describe` on the cluster, unless `security.anonymous_metrics` is set.
 ";
@@ -24,6 +25,7 @@ fn table(title: &str, mut rows: Vec<Row>) -> String {
     rows.sort_by_key(|row| row.name);
     let line = |row: &Row| {
         let right = |(operation, kind, _): &_| match kind {
+            ResourceType::TransactionalId => format!("`{operation}` on the transactional id"),
             ResourceType::Topic if row.name.starts_with("InitProducer") => {
                 format!("`{operation}` on any topic")
             }

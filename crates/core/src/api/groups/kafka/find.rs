@@ -1,4 +1,4 @@
-//! Tells a Kafka client which broker leads its group's coordinator.
+//! Tells a Kafka client which broker leads the coordinator of its group or transactional id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId};
 use tokio::time::{Instant, sleep};
 
 use crate::api::groups::group_name;
+use crate::api::transactions::authorized_id;
 use crate::auth::{Operation, Resource};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, rejected};
 use crate::coordinator::create_coordinators;
@@ -32,21 +33,32 @@ pub struct CoordinatorAddress {
     pub port: u16,
 }
 
+/// What a client wants a coordinator for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CoordinatorKind {
+    /// A consumer group.
+    Group,
+    /// A transactional id.
+    Transaction,
+}
+
 impl Session {
-    /// Finds the coordinator of each group, and creates the coordinators on first use.
+    /// Finds the coordinator of each id, and creates the coordinators on first use.
     #[inline(never)]
-    pub fn find_group_coordinators<'a>(
+    pub fn find_coordinators<'a>(
         &'a self,
-        groups: &'a [String],
+        kind: CoordinatorKind,
+        ids: &'a [String],
     ) -> BoxFuture<'a, Vec<Result<CoordinatorAddress, Error>>> {
         Box::pin(async move {
             // The first lookup creates the coordinators if needed, and sets the deadline for their
             // elections. Later lookups reuse that result from `prepared`, so that the request waits
-            // for elections once and not once per group.
+            // for elections once and not once per id.
             let mut prepared = None;
-            let mut found = Vec::with_capacity(groups.len());
-            for group in groups {
-                found.push(find(self, group, &mut prepared).await);
+            let mut found = Vec::with_capacity(ids.len());
+            for id in ids {
+                found.push(find(self, kind, id, &mut prepared).await);
             }
             found
         })
@@ -59,21 +71,26 @@ type Prepared = Result<(Arc<Cluster>, Instant), Error>;
 
 async fn find(
     session: &Session,
-    group: &str,
+    kind: CoordinatorKind,
+    id: &str,
     prepared: &mut Option<Prepared>,
 ) -> Result<CoordinatorAddress, Error> {
-    session.authorize(Operation::Describe, Resource::Group(group))?;
-    let group = group_name(group)?;
+    if kind == CoordinatorKind::Group {
+        session.authorize(Operation::Describe, Resource::Group(id))?;
+        group_name(id)?;
+    } else {
+        authorized_id(session, Operation::Describe, id)?;
+    }
     let (cluster, deadline) = match prepared {
         Some(prepared) => prepared.clone()?,
-        None => prepared.insert(prepare(session).await).clone()?,
+        None => prepared.insert(prepare(session, kind).await).clone()?,
     };
     let unavailable = |reason: &str| {
-        let message = format!("the coordinator of group {group} {reason}");
+        let message = format!("the coordinator of {id} {reason}");
         Error::new(ErrorCode::CoordinatorNotAvailable, message)
     };
     let broker = loop {
-        match cluster.coordinator_of(&group).and_then(|id| live_leader(&cluster, id)) {
+        match cluster.coordinator_for(id).and_then(|id| live_leader(&cluster, id)) {
             Some(broker) => break broker,
             None if Instant::now() >= deadline => return Err(unavailable("has no leader")),
             None => sleep(RETRY_DELAY).await,
@@ -87,15 +104,16 @@ async fn find(
     Ok(CoordinatorAddress { broker, host: address.host.clone(), port: address.port })
 }
 
-async fn prepare(session: &Session) -> Prepared {
+async fn prepare(session: &Session, kind: CoordinatorKind) -> Prepared {
     let cluster = session.core.cluster()?;
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-    if cluster.machine().feature_level() < FeatureLevel::KAFKA {
+    let (level, what) = match kind {
+        CoordinatorKind::Group => (FeatureLevel::KAFKA, "a Kafka consumer group"),
+        CoordinatorKind::Transaction => (FeatureLevel::TRANSACTIONS, "a transaction"),
+    };
+    if cluster.machine().feature_level() < level {
         cluster.catch_up(deadline).await?;
-        cluster
-            .machine()
-            .require(FeatureLevel::KAFKA, "a Kafka consumer group")
-            .map_err(rejected)?;
+        cluster.machine().require(level, what).map_err(rejected)?;
     }
     // Creating the coordinators can fail, for example while the cluster has too few brokers. Return
     // an error that makes the client retry.
@@ -106,7 +124,7 @@ async fn prepare(session: &Session) -> Prepared {
 
 /// The broker that leads the coordinator. Returns `None` if the leader is unknown or unreachable,
 /// or if this broker is the leader but is not ready to serve yet.
-pub(super) fn live_leader(cluster: &Arc<Cluster>, coordinator: RaftGroupId) -> Option<BrokerId> {
+pub(crate) fn live_leader(cluster: &Arc<Cluster>, coordinator: RaftGroupId) -> Option<BrokerId> {
     if cluster.led_coordinator(coordinator).is_some() {
         return Some(cluster.me.broker);
     }

@@ -32,7 +32,8 @@ pub use consumer::{ConsumerAssignment, ConsumerHeartbeat};
 pub use describe::{
     GroupDescription, GroupKind, GroupState, GroupSummary, MemberDescription, TopicPartitions,
 };
-pub use find::CoordinatorAddress;
+pub(crate) use find::live_leader;
+pub use find::{CoordinatorAddress, CoordinatorKind};
 pub use join::{ClassicJoin, Generation, GenerationMember, JoinOutcome};
 pub use offsets::{ByTopic, KafkaOffset};
 

@@ -1,12 +1,16 @@
-//! OffsetCommit, OffsetFetch and OffsetDelete.
+//! OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_state::group::{
-    Command, Committed, Group, KafkaCommand, OFFSET_METADATA_BYTES_MAX, OffsetChange, Outcome,
+    Command, Committed, Consumer, Group, KafkaCommand, OFFSET_METADATA_BYTES_MAX, OffsetChange,
+    Outcome,
 };
 use tidelog_state::metadata::{Machine, Topic};
-use tidelog_types::{ErrorCode, MemberId, Offset, PartitionId, TopicId, TopicName};
+use tidelog_state::transaction::Participant;
+use tidelog_types::{
+    ErrorCode, MemberId, Offset, PartitionId, TopicId, TopicName, TransactionalId,
+};
 use tracing::info;
 
 use super::local::{LocalGroup, instance_id};
@@ -14,10 +18,12 @@ use super::{MemberRef, Response};
 use crate::api::at_most;
 use crate::api::groups::group_not_found;
 use crate::api::groups::offsets::{all_offsets, classic_subscriptions, is_subscribed};
+use crate::api::transactions::{authorized_id, producer};
 use crate::auth::{Operation, Resource};
+use crate::coordinator::transactions::enlist;
 use crate::limits::GROUP_OFFSETS_MAX;
 use crate::security::audit::requests::offsets;
-use crate::{Error, Session};
+use crate::{Error, Session, TransactionRef};
 
 /// The most offsets in one coordinator command. This many fit into one log entry, even if each has
 /// a metadata string of the maximum length.
@@ -43,7 +49,8 @@ type PartitionResult<T> = Result<T, ErrorCode>;
 
 impl Session {
     /// Commits offsets, and returns one result per partition, in order. `generation` is the classic
-    /// generation or the member epoch, and is negative if the caller is not a member.
+    /// generation or the member epoch, and is negative if the caller is not a member. With a
+    /// `transaction`, the offsets take effect only if it commits.
     #[inline(never)]
     pub fn commit_kafka_offsets<'a>(
         &'a self,
@@ -51,28 +58,33 @@ impl Session {
         member: MemberRef<'a>,
         generation: i32,
         offsets: &'a ByTopic<KafkaOffset>,
+        transaction: Option<TransactionRef<'a>>,
     ) -> Response<'a, Vec<PartitionResult<()>>> {
         Box::pin(async move {
+            let id =
+                transaction.map(|it| authorized_id(self, Operation::Write, it.id)).transpose()?;
             let group = LocalGroup::open(self, Operation::Read, group)?;
-            commit(&group, member, generation, offsets).await
+            commit(&group, member, generation, offsets, id.zip(transaction)).await
         })
     }
 
     /// Returns the committed offsets of `partitions`, in order, or all of the group's offsets if
     /// `partitions` is `None`. An unknown group, topic or partition is not an error: it has no
-    /// committed offset.
+    /// committed offset. With `require_stable`, a partition for which an open transaction has an
+    /// offset fails with `UNSTABLE_OFFSET_COMMIT`.
     #[inline(never)]
     pub fn fetch_kafka_offsets<'a>(
         &'a self,
         group: &'a str,
         partitions: Option<&'a ByTopic<()>>,
+        require_stable: bool,
     ) -> Response<'a, ByTopic<PartitionResult<Option<KafkaOffset>>>> {
         Box::pin(async move {
             let group = LocalGroup::open(self, Operation::Describe, group)?;
             group.linearize().await?;
             match partitions {
-                Some(partitions) => fetch(&group, partitions).await,
-                None => fetch_all(&group).await,
+                Some(partitions) => fetch(&group, partitions, require_stable).await,
+                None => fetch_all(&group, require_stable).await,
             }
         })
     }
@@ -111,6 +123,7 @@ async fn commit(
     member: MemberRef<'_>,
     generation: i32,
     offsets: &ByTopic<KafkaOffset>,
+    transaction: Option<(TransactionalId, TransactionRef<'_>)>,
 ) -> Result<Vec<PartitionResult<()>>, Error> {
     let (id, instance) = (MemberId::new(member.id).ok(), instance_id(member.instance)?);
     let found = resolve(group, Operation::Read, offsets).await?;
@@ -124,14 +137,30 @@ async fn commit(
             Err(code) => results.push(Err(code)),
         }
     }
+    let mut staged = None;
+    if let Some((id, TransactionRef { producer, enlistment, .. })) =
+        transaction.filter(|_| !valid.is_empty())
+    {
+        let (core, participant) = (&group.session.core, Participant::Group(group.name.clone()));
+        let number = enlist(core, &id, producer, &participant, enlistment, producer::deadline());
+        staged = Some((producer, number.await?));
+    }
     for chunk in valid.chunks(COMMAND_OFFSETS_MAX) {
-        let command = KafkaCommand::Commit {
-            member: id.clone(),
-            instance: instance.clone(),
-            generation: generation.try_into().ok(),
-            offsets: chunk.iter().map(|(_, change)| change.clone()).collect(),
+        let (member, instance, generation) =
+            (id.clone(), instance.clone(), generation.try_into().ok());
+        let offsets = chunk.iter().map(|(_, change)| change.clone()).collect();
+        let name = group.name.clone();
+        let command = match staged {
+            Some((producer, number)) => {
+                let consumer = Consumer::Kafka { member, instance, generation };
+                Command::StageOffsets { group: name, producer, number, consumer, offsets }
+            }
+            None => {
+                let command = KafkaCommand::Commit { member, instance, generation, offsets };
+                Command::Kafka { group: name, command }
+            }
         };
-        let Outcome::Committed(stored) = group.propose(command).await? else {
+        let Outcome::Committed(stored) = group.propose_native(command).await? else {
             unreachable!("a commit returns one result per offset");
         };
         for ((index, _), stored) in chunk.iter().zip(stored) {
@@ -162,6 +191,7 @@ fn offset_change(found: Found, offset: &KafkaOffset) -> PartitionResult<OffsetCh
 async fn fetch(
     group: &LocalGroup<'_>,
     requested: &ByTopic<()>,
+    require_stable: bool,
 ) -> Result<ByTopic<PartitionResult<Option<KafkaOffset>>>, Error> {
     let mut found = resolve(group, Operation::Describe, requested).await?.into_iter();
     let offset = |committed: &Committed| KafkaOffset {
@@ -171,6 +201,12 @@ async fn fetch(
     };
     Ok(group.read(|known| {
         let look_up = |found: PartitionResult<Found>| match found {
+            Ok(at)
+                if require_stable
+                    && known.is_some_and(|it| it.is_unstable(at.topic, at.partition)) =>
+            {
+                Err(ErrorCode::UnstableOffsetCommit)
+            }
             Ok(at) => Ok(known.and_then(|it| it.committed(at.topic, at.partition)).map(offset)),
             Err(ErrorCode::UnknownTopicOrPartition) => Ok(None),
             Err(code) => Err(code),
@@ -185,21 +221,26 @@ async fn fetch(
 
 async fn fetch_all(
     group: &LocalGroup<'_>,
+    require_stable: bool,
 ) -> Result<ByTopic<PartitionResult<Option<KafkaOffset>>>, Error> {
     let Some(known) = group.led.coordinator.group(group.name.as_str()) else {
         return Ok(Vec::new());
     };
-    let mut topics: BTreeMap<String, Vec<_>> = BTreeMap::new();
+    let mut topics: BTreeMap<String, BTreeMap<_, _>> = BTreeMap::new();
     for stored in all_offsets(&group.led, &known).await? {
         let offset = stored.committed.map(|it| KafkaOffset {
             offset: it.offset,
             leader_epoch: it.leader_epoch,
             metadata: it.metadata,
         });
-        topics.entry(stored.topic).or_default().push((stored.partition as i32, Ok(offset)));
+        topics.entry(stored.topic).or_default().insert(stored.partition as i32, Ok(offset));
+    }
+    for unstable in known.unstable_offsets().filter(|_| require_stable) {
+        let partitions = topics.entry(unstable.name.to_string()).or_default();
+        partitions.insert(unstable.partition.0 as i32, Err(ErrorCode::UnstableOffsetCommit));
     }
     topics.retain(|topic, _| group.session.may_describe(Resource::Topic(topic)));
-    Ok(topics.into_iter().collect())
+    Ok(topics.into_iter().map(|(topic, partitions)| (topic, Vec::from_iter(partitions))).collect())
 }
 
 async fn delete(

@@ -22,7 +22,7 @@ use tidelog_types::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 
 use super::group_name;
-use crate::api::{Class, Session, invalid};
+use crate::api::{Class, Session, invalid, isolation};
 use crate::auth::{Operation, Resource};
 use crate::limits::budget::Reservation;
 use task::Subscriber;
@@ -76,6 +76,7 @@ impl Session {
 fn check(session: &Session, open: &SubscribeOpen) -> Result<Spec, Error> {
     let group = group_name(&open.group_id)?;
     session.authorize(Operation::Read, Resource::Group(group.as_str()))?;
+    isolation(open.isolation)?;
     let Some(subscription) = &open.subscription else {
         return Err(invalid("subscription is missing: set topics or a topic pattern"));
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use prost::Message;
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{Error, FetchRecordsRequest, FetchRecordsResponse, OffsetSpec};
+use tidelog_proto::v1::{self, Error, FetchRecordsRequest, FetchRecordsResponse, OffsetSpec};
 use tidelog_types::ErrorCode;
 use tidelog_types::user::QuotaKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -69,6 +69,7 @@ pub(super) struct Source {
     /// The topic's id, which distinguishes a re-created topic of the same name.
     pub(super) topic_id: String,
     pub(super) start: Spec,
+    pub(super) isolation: v1::Isolation,
     /// Limits how many chunks the subscription buffers.
     pub(super) chunk_permits: Arc<Semaphore>,
 }
@@ -160,7 +161,15 @@ impl Source {
             let find = async {
                 let cluster = self.session.core.cluster()?;
                 let group = cluster.find_fresh(topic, *partition, &self.topic_id).await?;
-                find_offset(&self.session, &cluster, topic, group, self.start).await
+                find_offset(
+                    &self.session,
+                    &cluster,
+                    topic,
+                    group,
+                    self.start,
+                    self.isolation.into(),
+                )
+                .await
             };
             match find.await {
                 Ok(found) => return Ok(found.to_wire()),
@@ -228,6 +237,7 @@ impl Source {
             max_records: RECORDS_MAX,
             max_bytes: bytes_max as u32,
             max_wait_ms: wait_ms,
+            isolation: self.isolation.into(),
         };
         loop {
             match records::fetch(&self.session, &request, &self.topic_id).await.map(|it| it.0) {

@@ -66,6 +66,7 @@ pub(super) struct Subscriber {
     session: Session,
     membership: Membership,
     start: Spec,
+    isolation: tidelog_proto::v1::Isolation,
     held: BTreeMap<PartitionKey, OwnedPartition>,
     leaving: BTreeMap<PartitionKey, Revoking>,
     /// The partition whose records were sent last. The partitions take turns, so that none is
@@ -112,6 +113,7 @@ impl Subscriber {
         responses: mpsc::Sender<Sent>,
     ) -> Self {
         let member = session.core.env.random_uuid().to_string();
+        let isolation = open.isolation();
         let subscription = open.subscription.unwrap_or_default();
         let opened = ResponseBody::Opened(SubscribeOpened { member_id: member.clone() });
         let membership = Membership::new(session.clone(), open.group_id, member, subscription);
@@ -126,6 +128,7 @@ impl Subscriber {
             held: BTreeMap::new(),
             leaving: BTreeMap::new(),
             turn: None,
+            isolation,
             credit: open.credit_records.min(limits::SUBSCRIBE_CREDIT_MAX),
             outstanding: 0,
             queued: vec![opened],
@@ -372,6 +375,7 @@ impl Subscriber {
             partition: name.clone(),
             topic_id: assigned.topic_id.clone(),
             start: committed.map_or(self.start, Spec::Offset),
+            isolation: self.isolation,
             chunk_permits: Arc::clone(&self.chunk_permits),
         };
         let puller = Puller::start(source, self.chunk_sender.clone());

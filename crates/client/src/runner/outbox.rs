@@ -1,0 +1,187 @@
+//! The exactly-once mode of a runner: commits the handler's output together with its input.
+//!
+//! Handler calls finish out of order, but a committed offset covers all earlier records. So the
+//! output of a record waits here until all earlier records of its partition are finished too. One
+//! task commits whatever is ready, one transaction after the other. If a transaction aborts, the
+//! consumer delivers its records again, and their old output is dropped.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tidelog_types::sync::MutexExt;
+use tidelog_types::{Offset, TopicPartition};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use super::in_flight::InFlight;
+use crate::cluster::Backoff;
+use crate::consumer::ConsumerHandle;
+use crate::{
+    ConsumerRecord, ListenerFuture, RebalanceListener, Record, TransactionError,
+    TransactionalProducer,
+};
+
+/// The runner takes no more records while this many bytes wait for a transaction.
+const BYTES_MAX: usize = 16 << 20;
+
+/// The bytes that each waiting record counts in addition to its data.
+const RECORD_BYTES: usize = 256;
+
+/// The handled records that are not committed yet. Clones share the same state.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Outbox {
+    state: Arc<Mutex<State>>,
+    changed: Arc<watch::Sender<()>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    partitions: BTreeMap<TopicPartition, BTreeMap<Offset, Arc<Handled>>>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Handled {
+    input: ConsumerRecord,
+    outputs: Vec<Record>,
+    bytes: usize,
+}
+
+impl Outbox {
+    pub(super) fn push(&self, input: ConsumerRecord, outputs: Vec<Record>) {
+        let data = [&input.key, &input.value].into_iter().flatten().map(bytes::Bytes::len);
+        let bytes =
+            RECORD_BYTES + data.chain(outputs.iter().map(Record::buffer_bytes)).sum::<usize>();
+        let mut state = self.state.locked();
+        // Check under the lock, so that an outdated record cannot replace its redelivered copy.
+        if input.is_owned() {
+            let partition =
+                TopicPartition { topic: input.topic.clone(), partition: input.partition };
+            let waiting = state.partitions.entry(partition).or_default();
+            waiting.insert(input.offset, Arc::new(Handled { input, outputs, bytes }));
+            state.bytes += bytes;
+        }
+        drop(state);
+        self.changed.send_replace(());
+    }
+
+    /// Drops all records once nothing commits them any more, so that no flush waits for them.
+    pub(super) fn close(&self) {
+        *self.state.locked() = State::default();
+        self.changed.send_replace(());
+    }
+
+    pub(super) fn has_space(&self) -> bool {
+        self.state.locked().bytes < BYTES_MAX
+    }
+
+    /// Waits until the runner may take more records.
+    pub(super) async fn wait_for_space(&self) {
+        self.wait_until(|| self.has_space()).await;
+    }
+
+    /// Waits until every record that can be committed has been.
+    pub(super) async fn flush(&self) {
+        self.wait_until(|| self.ready().is_empty()).await;
+    }
+
+    /// Commits transactions until one fails permanently.
+    pub(super) async fn commit_all(
+        self,
+        mut producer: TransactionalProducer,
+        consumer: ConsumerHandle,
+    ) -> TransactionError {
+        let mut backoff = Backoff::long();
+        loop {
+            self.wait_until(|| !self.ready().is_empty()).await;
+            match self.commit(&mut producer, &consumer).await {
+                Ok(()) => backoff = Backoff::long(),
+                Err(error) if error.is_retriable() => {
+                    warn!(err = ?error, "transaction failed, retrying");
+                    sleep(backoff.next()).await;
+                }
+                Err(error) => return error,
+            }
+            self.wake();
+        }
+    }
+
+    /// Drops the records that are committed or outdated, and wakes the tasks that wait for that.
+    fn wake(&self) {
+        self.ready();
+        self.changed.send_replace(());
+    }
+
+    async fn commit(
+        &self,
+        producer: &mut TransactionalProducer,
+        consumer: &ConsumerHandle,
+    ) -> Result<(), TransactionError> {
+        // Begin first: resolving the previous transaction changes which records are ready.
+        let mut transaction = producer.begin().await?;
+        for handled in self.ready() {
+            transaction.mark_for(consumer, &handled.input);
+            for output in &handled.outputs {
+                drop(transaction.send(output.clone()).await?);
+            }
+        }
+        transaction.commit().await
+    }
+
+    /// The records whose predecessors are all finished. Also drops those that are committed, or that
+    /// the consumer will deliver again.
+    fn ready(&self) -> Vec<Arc<Handled>> {
+        let (mut state, mut ready, mut bytes) = (self.state.locked(), Vec::new(), 0);
+        state.partitions.retain(|_, waiting| {
+            waiting.retain(|_, handled| handled.input.is_owned());
+            let Some(any) = waiting.values().next().cloned() else { return false };
+            *waiting = waiting.split_off(&any.input.first_unmarked(&[]));
+            let end = any.input.first_unmarked(&Vec::from_iter(waiting.keys().copied()));
+            ready.extend(waiting.range(..end).map(|(_, handled)| Arc::clone(handled)));
+            bytes += waiting.values().map(|handled| handled.bytes).sum::<usize>();
+            !waiting.is_empty()
+        });
+        state.bytes = bytes;
+        ready
+    }
+
+    async fn wait_until(&self, is_done: impl Fn() -> bool) {
+        let mut changed = self.changed.subscribe();
+        while !is_done() {
+            // `changed` cannot fail, because `self` keeps the watch channel's sender alive.
+            let _ = changed.changed().await;
+        }
+    }
+}
+
+/// Commits the handled records of revoked partitions, so that their next owner need not repeat them.
+pub(super) struct FlushOnRevoke {
+    pub(super) in_flight: InFlight,
+    pub(super) outbox: Outbox,
+    /// The time for the running calls and the commit together.
+    pub(super) within: Duration,
+}
+
+impl RebalanceListener for FlushOnRevoke {
+    fn assigned<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
+        self.outbox.wake();
+        self.in_flight.assigned(partitions)
+    }
+
+    fn revoked<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
+        let drained = self.in_flight.revoked(partitions);
+        let flushed = async {
+            drained.await;
+            self.outbox.flush().await;
+        };
+        // After a timeout, the transaction either aborts or makes the next owner wait.
+        Box::pin(async { _ = timeout(self.within, flushed).await })
+    }
+
+    fn lost<'a>(&'a self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
+        self.outbox.wake();
+        self.in_flight.lost(partitions)
+    }
+}

@@ -1,0 +1,79 @@
+//! The tasks that finish decided transactions: each sends the markers, and then records that it has.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tidelog_state::transaction::{Command, Phase, Transaction};
+use tidelog_types::sync::MutexExt;
+use tidelog_types::{TransactionalId, canary};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::LocalTransaction;
+use super::markers::send_markers;
+
+/// The first and the longest delay before markers are sent again.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(250);
+
+/// The running tasks, at most one per transactional id. A task outlives the request that started it.
+#[derive(Debug, Default)]
+pub(crate) struct Completions(Mutex<BTreeMap<TransactionalId, Completion>>);
+
+/// A handle to a task, whose channel closes when it ends.
+#[derive(Clone, Debug)]
+pub(super) struct Completion(watch::Receiver<()>);
+
+impl Completion {
+    /// Waits until the task has ended, with or without success.
+    pub(super) async fn finished(mut self) {
+        // Nothing is ever sent, so this returns only with the error of a closed channel.
+        let _ = self.0.changed().await;
+    }
+}
+
+impl Completions {
+    /// Starts the task for a transactional id, unless it is running.
+    pub(super) fn start(&self, transaction: &LocalTransaction) -> Completion {
+        let mut tasks = self.0.locked();
+        let spawn = || {
+            let (running, completion) = watch::channel(());
+            let transaction = transaction.clone();
+            tokio::spawn(async move {
+                complete(&transaction).await;
+                transaction.core.completions.0.locked().remove(&transaction.id);
+                drop(running);
+            });
+            Completion(completion)
+        };
+        tasks.entry(transaction.id.clone()).or_insert_with(spawn).clone()
+    }
+}
+
+/// Finishes the decided transaction, or gives up when this broker no longer leads the coordinator.
+async fn complete(transaction: &LocalTransaction) {
+    let decided = transaction.read(|it: Option<&Transaction>| match it?.phase() {
+        Phase::Prepare(marker) => Some((marker, it?.number(), it?.participants().clone())),
+        _ => None,
+    });
+    let Some((marker, number, participants)) = decided else { return };
+    let mut unmarked: Vec<_> = participants.into_iter().collect();
+    if canary!(MarkerSkipped) && unmarked.len() > 1 {
+        unmarked.pop();
+    }
+    let command = Command::Complete { id: transaction.id.clone(), number };
+    let mut delay = RETRY_DELAY_MIN;
+    while transaction.is_leader() {
+        unmarked = send_markers(&transaction.led.cluster, marker, unmarked).await;
+        if unmarked.is_empty() && transaction.propose(&command).await.is_ok() {
+            let counters = &transaction.core.counters;
+            return match marker.result.is_commit() {
+                true => counters.transactions_committed.add(1),
+                false => counters.transactions_aborted.add(1),
+            };
+        }
+        sleep(delay).await;
+        delay = (delay * 2).min(RETRY_DELAY_MAX);
+    }
+}

@@ -1,0 +1,130 @@
+//! The transactions of a partition, as its readers need to know them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tidelog_types::transaction::{AbortedTransaction, Marker, ProducerIdentity};
+use tidelog_types::{Offset, ProducerEpoch, ProducerId, Timestamp, canary};
+
+use super::AbortedIndex;
+use crate::DecodeError;
+use crate::codec::{Reader, Writer};
+
+/// A transaction that has records in the partition, but no marker yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OpenTransaction {
+    /// The producer's epoch.
+    pub epoch: ProducerEpoch,
+    /// The offset of the transaction's first record.
+    pub first: Offset,
+    /// The offset after its last record.
+    pub end: Offset,
+    /// When its first record was appended.
+    pub since: Timestamp,
+}
+
+/// The open and the aborted transactions of a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Transactions {
+    open: BTreeMap<ProducerId, OpenTransaction>,
+    /// Shared between copies, because it changes less often than `open`.
+    aborted: Arc<AbortedIndex>,
+    /// The offset after the last plain or committed record, unless that is the high watermark.
+    records_end: Option<Offset>,
+}
+
+impl Transactions {
+    /// The open transactions, by producer id.
+    #[must_use]
+    pub const fn open(&self) -> &BTreeMap<ProducerId, OpenTransaction> {
+        &self.open
+    }
+
+    /// The index of the aborted transactions.
+    #[must_use]
+    pub fn aborted(&self) -> &AbortedIndex {
+        &self.aborted
+    }
+
+    /// The offset below which every transaction has ended: the first record of the oldest open
+    /// transaction, or `high_watermark` if that is lower.
+    #[must_use]
+    pub fn decided_end(&self, high_watermark: Offset) -> Offset {
+        let open = self.open.values().filter(|_| !canary!(OpenTransactionVisible));
+        open.map(|open| open.first).fold(high_watermark, Offset::min)
+    }
+
+    /// The offset after the last record that a read-committed consumer can get. It is below
+    /// [`Transactions::decided_end`] if the log ends with markers or aborted records.
+    #[must_use]
+    pub fn records_end(&self, high_watermark: Offset) -> Offset {
+        self.decided_end(high_watermark).min(self.records_end.unwrap_or(high_watermark))
+    }
+
+    /// Whether [`Transactions::append_plain`] would change anything.
+    pub(super) const fn ends_with_transaction(&self) -> bool {
+        self.records_end.is_some()
+    }
+
+    pub(super) const fn append_plain(&mut self) {
+        self.records_end = None;
+    }
+
+    /// Records a transactional batch with the offsets `first..end`.
+    pub(super) fn append(
+        &mut self,
+        producer: ProducerIdentity,
+        first: Offset,
+        end: Offset,
+        now: Timestamp,
+    ) {
+        self.records_end.get_or_insert(first);
+        let new = OpenTransaction { epoch: producer.epoch, first, end, since: now };
+        self.open.entry(producer.id).or_insert(new).end = end;
+    }
+
+    /// Records the marker at `offset`. The transaction may have no records in this partition.
+    pub(super) fn end(&mut self, marker: &Marker, offset: Offset) {
+        let records_end = self.records_end.get_or_insert(offset);
+        let Some(open) = self.open.remove(&marker.producer.id) else { return };
+        if marker.result.is_commit() {
+            *records_end = open.end.max(*records_end);
+        } else if !canary!(AbortForgotten) {
+            let aborted = AbortedTransaction::new(marker.producer.id, open.first, offset);
+            Arc::make_mut(&mut self.aborted).push(aborted);
+        }
+    }
+
+    pub(super) fn trim(&mut self, log_start: Offset) {
+        Arc::make_mut(&mut self.aborted).trim(log_start);
+    }
+
+    pub(super) fn write(&self, writer: &mut Writer) {
+        writer.list(self.open.iter(), |writer, (producer, open)| {
+            writer.i64(producer.0);
+            writer.i16(open.epoch.0);
+            writer.u64(open.first.0);
+            writer.u64(open.end.0);
+            writer.i64(open.since.0);
+        });
+        self.aborted.write(writer);
+        writer.option(self.records_end.map(|end| end.0), Writer::u64);
+    }
+
+    pub(super) fn read(
+        reader: &mut Reader<'_>,
+        high_watermark: Offset,
+    ) -> Result<Self, DecodeError> {
+        let open = reader.ascending_by_key(|reader| {
+            let (producer, epoch) = (ProducerId(reader.i64()?), ProducerEpoch(reader.i16()?));
+            let (first, end) = (Offset(reader.u64()?), Offset(reader.u64()?));
+            if first >= end || end > high_watermark {
+                return Err(reader.malformed());
+            }
+            Ok((producer, OpenTransaction { epoch, first, end, since: Timestamp(reader.i64()?) }))
+        })?;
+        let aborted = Arc::new(AbortedIndex::read(reader)?);
+        Ok(Self { open, aborted, records_end: reader.option(Reader::u64)?.map(Offset) })
+    }
+}
