@@ -65,6 +65,13 @@ pub enum Event<'a> {
     /// An administrator reset a committed offset.
     #[serde(borrow)]
     Seek(Seek<'a>),
+    /// A record is about to be sent in a transaction.
+    Written(Written),
+    /// A producer learned the outcome of a transaction.
+    Decided(Decided),
+    /// A read-committed consumer got a record of a transaction.
+    #[serde(borrow)]
+    Observed(Observed<'a>),
 }
 
 /// Fields of [`Event::Produced`].
@@ -283,4 +290,48 @@ pub struct Seek<'a> {
     pub offset: u64,
     /// If accepted, contains the previous committed offset, or null if there was none.
     pub outcome: Outcome<Option<u64>>,
+}
+
+/// Fields of [`Event::Written`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Written {
+    /// A time before the record was sent.
+    pub at: Span,
+    /// The transaction's number, which is unique within the run.
+    pub transaction: u64,
+    /// The record's id, which is unique within the run.
+    pub id: u64,
+}
+
+/// Fields of [`Event::Decided`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Decided {
+    /// The start and end of the call.
+    pub at: Span,
+    /// The transaction, as in [`Written::transaction`].
+    pub transaction: u64,
+    /// Whether the transaction has committed. If not, it never will.
+    pub committed: bool,
+}
+
+/// Fields of [`Event::Observed`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Observed<'a> {
+    /// From the call that asked for a record to its return.
+    pub at: Span,
+    /// The topic.
+    #[serde(borrow)]
+    pub topic: Cow<'a, str>,
+    /// The partition.
+    pub partition: u32,
+    /// The record's offset.
+    pub offset: u64,
+    /// The record's id, as in [`Written::id`].
+    pub id: u64,
+    /// Whether this is the final read, which began after all transactions had ended.
+    #[serde(default)]
+    pub last: bool,
 }

@@ -43,6 +43,9 @@ pub(crate) enum Fact {
     Commit { member: Member, slot: Slot, epoch: u32, offset: u64, outcome: Outcome<u64> },
     Committed { slot: Slot, offset: Option<u64> },
     Seek { slot: Slot, offset: u64, outcome: Outcome<Option<u64>> },
+    Written { transaction: u64, id: u64 },
+    Decided { transaction: u64, committed: bool },
+    Observed { log: Log, offset: u64, id: u64, last: bool },
 }
 
 /// An event's partitions, as a range of the history's `grants`.
@@ -218,6 +221,14 @@ impl History {
             Event::Seek(e) => {
                 let slot = self.slot(&e.group, &e.topic, e.partition);
                 (e.at, Fact::Seek { slot, offset: e.offset, outcome: e.outcome })
+            }
+            Event::Written(e) => (e.at, Fact::Written { transaction: e.transaction, id: e.id }),
+            Event::Decided(e) => {
+                (e.at, Fact::Decided { transaction: e.transaction, committed: e.committed })
+            }
+            Event::Observed(e) => {
+                let log = self.log(&e.topic, e.partition);
+                (e.at, Fact::Observed { log, offset: e.offset, id: e.id, last: e.last })
             }
         }
     }

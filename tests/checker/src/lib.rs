@@ -1,4 +1,5 @@
-//! Checks recorded consumer group histories against P2, P6, P8 and P9 of `docs/guarantees.md`.
+//! Checks recorded histories of consumer groups and transactions against P2, P6, P8, P9 and P16 of
+//! `docs/guarantees.md`.
 //!
 //! Test clients (*recorders*) log every call with its start and end time. [`History`] loads these
 //! logs, [`check`] applies each [`Rule`], and the [`Verdict`] lists the violations. The checker
@@ -18,6 +19,9 @@
 //! | `commit` | `group`, `member`, `epoch`, `topic`, `partition`, `offset`, `outcome`: `{"accepted": resulting offset}`, `"refused"` or `"unknown"` |
 //! | `committed` | `group`, `topic`, `partition`, `offset` (number or null): a read of the committed offset |
 //! | `seek` | `group`, `topic`, `partition`, `offset`, `outcome`: `{"accepted": previous offset}` (number or null) or `"refused"` |
+//! | `written` | `transaction`, `id`: a record is about to be sent in a transaction |
+//! | `decided` | `transaction`, `committed`: a commit succeeded, or the transaction can no longer commit |
+//! | `observed` | `topic`, `partition`, `offset`, `id`, and `last` in the final read: a read-committed consumer got a record |
 //!
 //! `at` is `[invoke, complete]`, in ticks of a monotonic clock that all recorders share. A record's
 //! `id` is unique within the run. A *grant* is one assignment of a partition to a member, and
@@ -38,6 +42,8 @@
 //!   whereas omitting other events only weakens the check.
 //! - If partitions are added, record the start offset that the coordinator stores for each as a
 //!   `commit` with an unknown outcome.
+//! - Record every `written` event. Leave out `decided` if the outcome is unknown. Once all
+//!   transactions have ended, read their topics in full, with `last` set.
 
 mod error;
 mod event;
@@ -47,12 +53,13 @@ mod rules;
 mod seeks;
 mod staircase;
 mod summary;
+mod transactions;
 mod verdict;
 
 pub use error::Error;
 pub use event::{
-    Assigned, Commit, Committed, Delivered, Event, GivenUp, Grant, Membership, Outcome, Produced,
-    Released, Repositioned, Seek, Span,
+    Assigned, Commit, Committed, Decided, Delivered, Event, GivenUp, Grant, Membership, Observed,
+    Outcome, Produced, Released, Repositioned, Seek, Span, Written,
 };
 pub use history::History;
 pub use summary::Summary;
@@ -74,5 +81,10 @@ pub fn check(history: &History) -> Result<Verdict, Error> {
     rules::fenced_commit::check(history, &seeks, &mut docket);
     rules::at_least_once::check(history, &seeks, &mut docket);
     rules::one_owner::check(history, &mut docket);
+    let transactions = transactions::Transactions::of(history);
+    rules::lost_write::check(&transactions, &mut docket);
+    rules::aborted_read::check(&transactions, &mut docket);
+    rules::torn_transaction::check(&transactions, &mut docket);
+    rules::duplicate_write::check(history, &transactions, &mut docket);
     Ok(docket.close(Summary::of(history)))
 }

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use tidelog_checker::{Error, History, Verdict};
 
-/// Check recorded histories of consumer groups
+/// Check recorded histories of consumer groups and transactions
 ///
 /// The files together form one history, and each member's events must be in a single file. Reads
 /// standard input if no file or `-` is given.

@@ -31,6 +31,10 @@ pub struct Summary {
     pub rebalances: u64,
     /// The total number of partition moves between members.
     pub moves: u64,
+    /// Transactions that are known to have committed.
+    pub transactions_committed: u64,
+    /// Transactions that are known to have aborted.
+    pub transactions_aborted: u64,
 }
 
 impl Summary {
@@ -55,7 +59,11 @@ impl Summary {
                         holders.entry((grant.slot, grant.granted)).or_insert(member);
                     }
                 }
+                Fact::Decided { committed: true, .. } => summary.transactions_committed += 1,
+                Fact::Decided { committed: false, .. } => summary.transactions_aborted += 1,
                 Fact::Seek { .. }
+                | Fact::Written { .. }
+                | Fact::Observed { .. }
                 | Fact::Joined { .. }
                 | Fact::Ended { .. }
                 | Fact::Released { .. }
@@ -94,6 +102,8 @@ impl fmt::Display for Summary {
             ("members", self.members),
             ("rebalances", self.rebalances),
             ("partitions moved", self.moves),
+            ("transactions committed", self.transactions_committed),
+            ("transactions aborted", self.transactions_aborted),
         ];
         let rows = rows.map(|(name, count)| format!("{name:<32}{count:>12}"));
         f.write_str(&rows.join("\n"))

@@ -23,17 +23,29 @@ pub enum Rule {
     AtLeastOnce,
     /// A partition has one owner per epoch, and its assignment epochs increase.
     OneOwner,
+    /// P16: every record of a committed transaction is in the final read.
+    LostWrite,
+    /// P16: no record of an aborted transaction is ever read.
+    AbortedRead,
+    /// P16: if any record of a transaction is read, all are in the final read.
+    TornTransaction,
+    /// P16: a record of a transaction has one position.
+    DuplicateWrite,
 }
 
 impl Rule {
     /// All rules, in reporting order.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 10] = [
         Self::OffsetIdentity,
         Self::PollOrder,
         Self::CommittedOffset,
         Self::FencedCommit,
         Self::AtLeastOnce,
         Self::OneOwner,
+        Self::LostWrite,
+        Self::AbortedRead,
+        Self::TornTransaction,
+        Self::DuplicateWrite,
     ];
 
     /// The rule's name, which is also its directory under `histories`.
@@ -46,6 +58,10 @@ impl Rule {
             Self::FencedCommit => "fenced_commit",
             Self::AtLeastOnce => "at_least_once",
             Self::OneOwner => "one_owner",
+            Self::LostWrite => "lost_write",
+            Self::AbortedRead => "aborted_read",
+            Self::TornTransaction => "torn_transaction",
+            Self::DuplicateWrite => "duplicate_write",
         }
     }
 }

@@ -47,6 +47,18 @@ fn elsewhere(canary: Canary) -> Option<Test> {
         }
         // A well-behaved member stops committing once it has lost its partitions.
         Canary::MemberEpochIgnored => test("tidelog-state", "groups_keep_their_promises"),
+        // The marker must overtake a batch between the coordinator's response and the sequencer.
+        Canary::LateWriteAccepted => {
+            test("tidelog-state", "a_batch_that_its_marker_overtook_opens_no_transaction")
+        }
+        // A deposed coordinator's marker must arrive during the producer's next transaction.
+        Canary::MarkerRepeated => {
+            test("tidelog-state", "a_repeated_marker_does_not_end_the_next_transaction")
+        }
+        // The simulated readers of a compacted topic cannot tell which records should remain.
+        Canary::AbortedKeysCompact => {
+            test("tidelog-testing", "compaction_keeps_the_last_committed_record_of_each_key")
+        }
         _ => None,
     }
 }
@@ -72,7 +84,7 @@ pub(crate) struct Caught {
 
 /// Calls [`catch`] for every bug and prints a table of the results.
 pub(crate) fn run(seconds: u64, jobs: usize) -> ExitCode {
-    eprintln!("{:<22} {:<48} {:>5}", "bug", "caught by", "seeds");
+    eprintln!("{:<24} {:<48} {:>5}", "bug", "caught by", "seeds");
     let caught = Canary::ALL.iter().filter_map(|canary| catch(*canary, seconds, jobs)).count();
     eprintln!("{caught} of {} bugs caught", Canary::ALL.len());
     if caught == Canary::ALL.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -87,9 +99,9 @@ pub(crate) fn catch(canary: Canary, seconds: u64, jobs: usize) -> Option<Caught>
         None => caught_by_seed(&name, seconds, jobs),
     };
     match &caught {
-        Ok(Caught { by, seeds: None }) => eprintln!("{name:<22} {by:<48}  test"),
-        Ok(Caught { by, seeds: Some(seeds) }) => eprintln!("{name:<22} {by:<48} {seeds:>5}"),
-        Err(why) => eprintln!("{name:<22} {why}"),
+        Ok(Caught { by, seeds: None }) => eprintln!("{name:<24} {by:<48}  test"),
+        Ok(Caught { by, seeds: Some(seeds) }) => eprintln!("{name:<24} {by:<48} {seeds:>5}"),
+        Err(why) => eprintln!("{name:<24} {why}"),
     }
     caught.ok()
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tidelog_client::{Offset, PartitionId};
 
 use crate::figures::Figures;
+use crate::transactions::Recorder;
 
 /// The position of a record in the topic.
 pub(crate) type Place = (PartitionId, Offset);
@@ -99,6 +100,8 @@ pub(crate) struct History {
     pub(crate) end: Option<BTreeMap<Place, String>>,
     /// The number of records sent to the compacted topic, and the number left at the end.
     pub(crate) viewed: Option<(u64, u64)>,
+    /// The transactions, and the reads of their records.
+    pub(crate) transactions: Recorder,
     /// Cluster membership changes.
     pub(crate) changes: Changes,
     /// What the Kafka clients did.

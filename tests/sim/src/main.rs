@@ -9,9 +9,9 @@
 //!
 //! 1. `plan` derives the cluster, the workload and the fault schedule from the seed.
 //! 2. `simulation` advances all hosts in small steps of simulated time. Clients (`workload`,
-//!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `steward`, `kafka`) record what
-//!    they observe in the `history`. Between steps, `faults` injects faults and `observer` inspects
-//!    the disks.
+//!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `transactions`, `steward`,
+//!    `kafka`) record what they observe in the `history`. Between steps, `faults` injects faults and
+//!    `observer` inspects the disks.
 //! 3. For the last third of the load all faults are healed, and the cluster must recover.
 //! 4. The `invariants` are checked against the history, the trace and the disks.
 //!
@@ -79,6 +79,8 @@ mod surroundings;
 mod torn_tail_wait;
 #[cfg(tokio_unstable)]
 mod trace;
+#[cfg(tokio_unstable)]
+mod transactions;
 #[cfg(tokio_unstable)]
 mod trimming;
 #[cfg(tokio_unstable)]

@@ -87,6 +87,8 @@ pub(crate) struct Plan {
     pub(crate) views: bool,
     /// Whether a topic is trimmed.
     pub(crate) trims: bool,
+    /// Whether there are transactions.
+    pub(crate) transactions: bool,
     /// The maximum pause between a producer's rounds.
     pub(crate) pause_ms_max: u64,
     /// The interval between liveness probes of a peer.
@@ -141,6 +143,7 @@ impl Plan {
             sleep_after: sleep.pick(&[0, 100, 400, 2_000].map(Duration::from_millis)),
             lulls: sleep.percent(50),
             trims: sleep.percent(30),
+            transactions: Dice::new(seed, "transactions").percent(40),
             latency_ms_max: dice.pick(&[2, 5, 20]),
             flush_ms_max: dice.pick(&[1, 5, 20]),
             heal,

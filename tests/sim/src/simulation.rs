@@ -62,6 +62,8 @@ pub(crate) struct Report {
     worst_days: u64,
     /// What the Kafka clients did.
     kafka: Figures,
+    /// What the transactional clients did.
+    transactions: Figures,
     /// Whether a replica with a torn tail was still waiting for a wiped broker after healing.
     waited_for_wiped: bool,
     simulated: Duration,
@@ -83,6 +85,7 @@ impl Report {
     /// Converts the statistics to counters that can be summed over runs.
     pub(crate) fn figures(&self) -> Figures {
         let mut figures = self.kafka.clone();
+        figures.add(self.transactions.clone());
         // The report needs these figures even if no seed had Kafka clients.
         figures.count("Kafka records acked", 0);
         figures.count("Kafka records read", 0);
@@ -120,6 +123,9 @@ impl fmt::Display for Report {
         if let Some(acked) = self.kafka.get("Kafka records acked") {
             let read = self.kafka.get("Kafka records read").unwrap_or(0);
             write!(f, ", {acked} acked and {read} read by Kafka clients")?;
+        }
+        if let Some(committed) = self.transactions.get("transactions committed") {
+            write!(f, ", {committed} transactions committed")?;
         }
         if to_join + to_leave > 0 {
             let Changes { joined, called_off, drained, removed } = changes;
@@ -198,6 +204,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         to_leave: plan.roster.as_ref().map_or(0, |roster| roster.leaves.len()),
         worst_days: u64::from(comes),
         kafka: history.kafka.clone(),
+        transactions: history.transactions.figures.clone(),
         waited_for_wiped: plan.wipes()
             && trace.look(|text| torn_tail_wait::outlasted(plan.heal, text)),
         simulated: sim.elapsed(),
@@ -256,6 +263,9 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
         }
         if stage.plan.trims {
             clients.spawn_local(stage.clone().keep_ledger());
+        }
+        if stage.plan.transactions {
+            clients.spawn_local(stage.clone().run_transactions());
         }
         while let Some(ended) = clients.join_next().await {
             ended??;

@@ -16,6 +16,7 @@ use crate::cluster::{COORDINATORS, REPLICAS};
 use crate::dice::Dice;
 use crate::invariants::the_removed_hold_nothing::{self, Seen, SeenPartition};
 use crate::roster::Roster;
+use crate::transactions::{ACCOUNTS, COPIES};
 use crate::trimming::LEDGER;
 use crate::viewing::VIEW;
 use crate::workload::{Failure, OPERATOR_PATIENCE, Stage, TOPIC, now};
@@ -202,7 +203,12 @@ impl Stage {
         }
         let cluster = admin.cluster().await.map_err(said)?;
         let mut partitions = Vec::new();
-        let others = [(self.plan.views, VIEW), (self.plan.trims, LEDGER)];
+        let others = [
+            (self.plan.views, VIEW),
+            (self.plan.trims, LEDGER),
+            (self.plan.transactions, ACCOUNTS),
+            (self.plan.transactions, COPIES),
+        ];
         let others = others.into_iter().filter_map(|(is_there, topic)| is_there.then_some(topic));
         for topic in [TOPIC].into_iter().chain(others) {
             let topic: TopicName = topic.parse().expect("a name");
@@ -217,7 +223,8 @@ impl Stage {
             }
         }
         let health = admin.health().await.map_err(said)?;
-        let coordinators = if self.plan.groups { COORDINATORS as usize } else { 0 };
+        let has_coordinators = self.plan.groups || self.plan.transactions;
+        let coordinators = if has_coordinators { COORDINATORS as usize } else { 0 };
         Ok(Seen {
             brokers: cluster.brokers.iter().map(|broker| broker.id.0).collect(),
             replicas: cluster.brokers.iter().map(|broker| broker.replicas as usize).sum(),

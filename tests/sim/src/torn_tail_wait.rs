@@ -8,11 +8,13 @@
 use std::time::Duration;
 
 /// The invariants that the wait can violate.
-pub(crate) const AVAILABILITY: [&str; 4] = [
+pub(crate) const AVAILABILITY: [&str; 6] = [
     "healed_partitions_take_writes",
     "healed_metadata_take_writes",
     "healed_groups_answer",
+    "healed_transactions_commit",
     "readers_recover",
+    "transactions_end",
 ];
 
 /// Part of the warning that a replica logs when its wait times out.

@@ -9,7 +9,9 @@ pub(crate) fn check(history: &History, docket: &mut Docket<'_>) {
     let mut values = HashMap::new();
     for entry in history.entries() {
         let (log, offset, id) = match entry.fact {
-            Fact::Produced { log, offset, id } => (log, offset, id),
+            Fact::Produced { log, offset, id } | Fact::Observed { log, offset, id, .. } => {
+                (log, offset, id)
+            }
             Fact::Delivered { slot, offset, id, .. } => (history.log_of(slot), offset, id),
             _ => continue,
         };

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::slice;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use tidelog_kafka::messages::metadata::{MetadataRequestTopic, MetadataResponsePartition};
 use tidelog_kafka::messages::{
     ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse,
@@ -42,7 +43,7 @@ pub(super) struct Leader {
     pub(super) epoch: i32,
 }
 
-/// The cached metadata of the main topic.
+/// The cached metadata of the client's topic.
 #[derive(Debug, Default)]
 struct Metadata {
     addresses: BTreeMap<i32, String>,
@@ -54,6 +55,8 @@ struct Metadata {
 pub(super) struct Client {
     pub(super) stage: Stage,
     pub(super) name: String,
+    /// The only topic that the client uses.
+    pub(super) topic: &'static str,
     network: HostNetwork,
     dice: RefCell<Dice>,
     /// The version of each API that this client sends.
@@ -80,6 +83,7 @@ impl Client {
         Self {
             stage: stage.clone(),
             name: name.to_owned(),
+            topic: TOPIC,
             network: HostNetwork::new(name, stage.trace.clone()),
             versions,
             dice: RefCell::new(dice),
@@ -94,8 +98,17 @@ impl Client {
     }
 
     /// Makes the client send the newest version of `api`.
-    pub(super) fn with_newest(mut self, api: ApiKey) -> Self {
-        self.versions.insert(api, *api.versions().end());
+    pub(super) fn with_newest(self, api: ApiKey) -> Self {
+        self.with_version(api, *api.versions().end())
+    }
+
+    pub(super) fn with_version(mut self, api: ApiKey, version: i16) -> Self {
+        self.versions.insert(api, version);
+        self
+    }
+
+    pub(super) const fn with_topic(mut self, topic: &'static str) -> Self {
+        self.topic = topic;
         self
     }
 
@@ -142,7 +155,8 @@ impl Client {
     }
 
     async fn refresh(&self) {
-        let topic = MetadataRequestTopic { name: Some(TOPIC.to_owned()), ..Default::default() };
+        let topic =
+            MetadataRequestTopic { name: Some(self.topic.to_owned()), ..Default::default() };
         let request = MetadataRequest {
             topics: Some(vec![topic]),
             allow_auto_topic_creation: false,
@@ -222,6 +236,24 @@ impl Client {
         }
         self.count("connections lost", 1);
         self.is_stale.set(true);
+    }
+
+    /// Returns a future that sends `request` on a connection of its own and ignores the response. To
+    /// the broker, that is a request that was delayed on a connection which the client has abandoned.
+    pub(super) fn copy_of<C: Call + Clone + 'static>(
+        &self,
+        address: &str,
+        request: &C,
+    ) -> LocalBoxFuture<'static, ()> {
+        let (network, name, version) =
+            (self.network.clone(), self.name.clone(), self.version(C::API));
+        let (address, request) = (address.to_owned(), request.clone());
+        let exchange = async move {
+            let mut connection = Connection::open(&network, &address, &name).await?;
+            connection.send(version, &request).await?;
+            connection.receive::<C::Response>(version).await.map(drop)
+        };
+        Box::pin(async { _ = timeout(REQUEST_TIMEOUT, exchange).await })
     }
 
     async fn connection(&self, address: &str) -> Result<Connection, Broken> {

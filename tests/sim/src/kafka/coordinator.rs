@@ -30,16 +30,22 @@ const COMMIT_RETRIABLE: [i16; 6] = [
     code::STALE_MEMBER_EPOCH,
 ];
 
-/// The coordinator of a group.
+/// The coordinator of a group or a transactional id.
 pub(super) struct Coordinator<'a> {
     pub(super) client: &'a Client,
     pub(super) group: &'static str,
-    address: Option<String>,
+    /// The `key_type` of `FindCoordinator`.
+    key_type: i8,
+    pub(super) address: Option<String>,
 }
 
 impl<'a> Coordinator<'a> {
     pub(super) const fn new(client: &'a Client, group: &'static str) -> Self {
-        Self { client, group, address: None }
+        Self { client, group, key_type: 0, address: None }
+    }
+
+    pub(super) const fn of_transaction(client: &'a Client, id: &'static str) -> Self {
+        Self { client, group: id, key_type: 1, address: None }
     }
 
     /// Sends a request to the coordinator, after finding it if necessary.
@@ -66,8 +72,11 @@ impl<'a> Coordinator<'a> {
     async fn find(&self) -> Option<String> {
         sleep(BACKOFF).await;
         let (api, client, key) = (ApiKey::FindCoordinator, self.client, self.group.to_owned());
-        let request =
-            FindCoordinatorRequest { coordinator_keys: vec![key.clone()], key, key_type: 0 };
+        let request = FindCoordinatorRequest {
+            coordinator_keys: vec![key.clone()],
+            key,
+            key_type: self.key_type,
+        };
         let response = client.call(&client.any_broker(), &request, REQUEST_TIMEOUT).await?;
         // From version 4 on, a request can name several groups (KIP-699).
         let (error, host, port) = if client.version(api) < 4 {

@@ -5,20 +5,22 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_client::{Offset, PartitionId};
-use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
+use tidelog_kafka::messages::fetch::{
+    AbortedTransaction, FetchPartition, FetchTopic, PartitionData,
+};
 use tidelog_kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use tidelog_kafka::messages::offset_for_leader_epoch::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use tidelog_kafka::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 use tidelog_kafka::{ApiKey, code};
-use tidelog_types::batch::{self, BatchView};
+use tidelog_types::batch::{self, BatchKind, BatchView};
 use tokio::time::sleep;
 
 use super::client::{BACKOFF, Client, Leader, REQUEST_TIMEOUT};
 use crate::dice::Dice;
 use crate::history::Place;
-use crate::workload::{Failure, TOPIC};
+use crate::workload::Failure;
 
 /// The timestamps that ask `ListOffsets` for a partition's ends.
 pub(super) const EARLIEST: i64 = -2;
@@ -45,7 +47,7 @@ struct Position {
     validated_epoch: i32,
 }
 
-/// Reads some partitions of the main topic.
+/// Reads some partitions of the client's topic.
 pub(super) struct Fetcher<'a> {
     client: &'a Client,
     positions: BTreeMap<i32, Position>,
@@ -70,6 +72,12 @@ impl<'a> Fetcher<'a> {
         let partition_max_bytes = dice.pick(&[16 << 10, 1 << 20]);
         let positions = BTreeMap::new();
         Self { client, positions, template, partition_max_bytes, is_behind: false, polls: 0 }
+    }
+
+    /// Makes the fetcher skip aborted records and wait for open transactions.
+    pub(super) const fn read_committed(mut self) -> Self {
+        self.template.isolation_level = 1;
+        self
     }
 
     /// Starts reading a partition at `offset`.
@@ -125,8 +133,11 @@ impl<'a> Fetcher<'a> {
             });
         }
         let epochs: Vec<_> = partitions.iter().map(|it| it.current_leader_epoch).collect();
-        let topic =
-            FetchTopic { topic: TOPIC.into(), topic_id: self.client.topic_id(), partitions };
+        let topic = FetchTopic {
+            topic: self.client.topic.into(),
+            topic_id: self.client.topic_id(),
+            partitions,
+        };
         // A poll waits for all leaders, so an idle one must not hold back a partition with a backlog.
         let max_wait_ms = if self.is_behind { 0 } else { self.template.max_wait_ms };
         let request = FetchRequest { max_wait_ms, topics: vec![topic], ..self.template.clone() };
@@ -150,7 +161,8 @@ impl<'a> Fetcher<'a> {
         }
         let (current_leader_epoch, leader_epoch) = (current, at.batch_epoch);
         let asked = OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch };
-        let topics = vec![OffsetForLeaderTopic { topic: TOPIC.into(), partitions: vec![asked] }];
+        let topics =
+            vec![OffsetForLeaderTopic { topic: self.client.topic.into(), partitions: vec![asked] }];
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
         let response = self.client.call(address, &request, REQUEST_TIMEOUT).await?;
         let end = self.client.only(api, self.client.only(api, response.topics)?.partitions)?;
@@ -186,10 +198,16 @@ impl<'a> Fetcher<'a> {
         }
         let at = self.positions.get_mut(&partition).ok_or("the partition was not requested")?;
         at.validated_epoch = at.validated_epoch.max(leader_epoch);
+        let mut aborted = data.aborted_transactions.unwrap_or_default();
         for bytes in batch::split(&data.records.into_bytes()) {
             let bytes = bytes?;
             batch::verify_crc(&bytes)?;
-            at.batch_epoch = BatchView::new(&bytes)?.leader_epoch();
+            let view = BatchView::new(&bytes)?;
+            at.batch_epoch = view.leader_epoch();
+            if is_skipped(&view, &mut aborted) {
+                at.offset = at.offset.max(view.next_offset().to_wire());
+                continue;
+            }
             for record in batch::records(&bytes, usize::MAX)? {
                 let record = record?;
                 // The first batch may start before the position.
@@ -199,10 +217,28 @@ impl<'a> Fetcher<'a> {
                     records.push(((PartitionId(partition as u32), record.offset), value));
                 }
             }
+            at.offset = at.offset.max(view.next_offset().to_wire());
         }
-        self.is_behind |= at.offset < data.high_watermark;
+        let is_stable = data.last_stable_offset >= 0 && self.template.isolation_level == 1;
+        self.is_behind |=
+            at.offset < if is_stable { data.last_stable_offset } else { data.high_watermark };
         Ok(())
     }
+}
+
+/// Whether a batch is a marker or aborted. Like the Java client, this goes by the producer id, and
+/// forgets an aborted transaction at its marker.
+fn is_skipped(view: &BatchView<'_>, aborted: &mut Vec<AbortedTransaction>) -> bool {
+    let has_begun = |it: &AbortedTransaction| {
+        it.producer_id == view.producer_id().0 && it.first_offset <= view.last_offset().to_wire()
+    };
+    match BatchKind::of(view.as_bytes()) {
+        BatchKind::Marker { result, .. } if !result.is_commit() => {
+            aborted.retain(|it| !has_begun(it))
+        }
+        _ => {}
+    }
+    view.is_control() || (view.is_transactional() && aborted.iter().any(has_begun))
 }
 
 /// Asks a partition's leader for the offset at `timestamp`. Returns `None` after any failure.
@@ -211,7 +247,7 @@ pub(super) async fn list_offset(client: &Client, partition: i32, timestamp: i64)
     let (api, current_leader_epoch) = (ApiKey::ListOffsets, client.leader_epoch(partition));
     let asked =
         ListOffsetsPartition { partition_index: partition, current_leader_epoch, timestamp };
-    let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions: vec![asked] }];
+    let topics = vec![ListOffsetsTopic { name: client.topic.into(), partitions: vec![asked] }];
     let request = ListOffsetsRequest { replica_id: -1, isolation_level: 0, topics };
     let response = client.call(&address, &request, REQUEST_TIMEOUT).await?;
     let found = client.only(api, client.only(api, response.topics)?.partitions)?;

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! producer, reader, member   the workloads
+//! transactional              a transactional producer and a read-committed reader
 //! fetcher                    positions, long polls and leader epoch validation
 //! coordinator                finds a group's coordinator, commits and fetches offsets
 //! classic, consumer_protocol the two group protocols
@@ -28,6 +29,7 @@ mod fetcher;
 mod member;
 mod producer;
 mod reader;
+mod transactional;
 
 use crate::dice::Dice;
 use crate::grouping::MEMBERS;

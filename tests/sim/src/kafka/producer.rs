@@ -32,7 +32,7 @@ const PRODUCE_TIMEOUT: Duration = Duration::from_secs(4);
 /// A delivery timeout that faults often exceed, so that the producer must bump its epoch.
 const DELIVERY_SHORT: Duration = Duration::from_secs(3);
 
-const PRODUCE_RETRIABLE: [i16; 7] = [
+pub(super) const PRODUCE_RETRIABLE: [i16; 7] = [
     code::UNKNOWN_TOPIC_OR_PARTITION,
     code::UNKNOWN_TOPIC_ID,
     code::LEADER_NOT_AVAILABLE,
