@@ -168,11 +168,3 @@ def test_an_invalid_record_is_rejected(
 def test_an_illegal_topic_name_is_rejected(rdkafka: Rdkafka) -> None:
     with raises(KafkaError.TOPIC_EXCEPTION):
         rdkafka.produce("not a name", numbered(1))
-
-
-@pytest.mark.tidelog_only
-def test_a_transactional_producer_fails_with_a_clear_error(rdkafka: Rdkafka) -> None:
-    producer = rdkafka.producer(transactional_id=unique("transaction"))
-    with pytest.raises(KafkaException, match="(?i)support") as caught:
-        producer.init_transactions(TIMEOUT_S / 4)
-    assert not caught.value.args[0].retriable()

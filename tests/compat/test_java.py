@@ -1,7 +1,6 @@
-"""Kafka's Java client, in two major versions. The scenarios are in java/Scenarios.java."""
+"""Kafka's Java client, in two major versions. The scenarios are the public methods of `SUITES`."""
 
 import re
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -11,27 +10,20 @@ from harness.rdkafka import Rdkafka
 
 pytestmark = pytest.mark.jvm
 
-SOURCE = (Path(__file__).parent / "java/Scenarios.java").read_text()
-SCENARIOS = re.findall(r"public void (\w+)\(\)", SOURCE)
-assert SCENARIOS
+SUITES = ["Scenarios", "Transactions"]
 
 
-@pytest.fixture(params=["kafka4", "kafka3"])
-def run_scenario(
-    request: pytest.FixtureRequest, installed: Installed, rdkafka: Rdkafka, group: str
-) -> Callable[[str], object]:
-    java = installed.java(request.param, "clients")
-    topic = rdkafka.create_topic(partitions=2)
-    return lambda scenario: run([*java, "Scenarios", scenario, rdkafka.bootstrap, topic, group])
+def scenarios(suite: str) -> list[tuple[str, str]]:
+    source = (Path(__file__).parent / f"java/{suite}.java").read_text()
+    names = re.findall(r"public void (\w+)\(\)", source)
+    assert names
+    return [(suite, name) for name in names]
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS)
-def test_java(run_scenario: Callable[[str], object], scenario: str) -> None:
-    run_scenario(scenario)
-
-
-@pytest.mark.tidelog_only
-def test_a_transactional_producer_fails_with_a_clear_error(
-    run_scenario: Callable[[str], object],
+@pytest.mark.parametrize("jars", ["kafka4", "kafka3"])
+@pytest.mark.parametrize(("suite", "scenario"), [it for suite in SUITES for it in scenarios(suite)])
+def test_java(
+    installed: Installed, rdkafka: Rdkafka, group: str, jars: str, suite: str, scenario: str
 ) -> None:
-    run_scenario("transactionsAreUnsupported")
+    java = installed.java(jars, "clients")
+    run([*java, suite, scenario, rdkafka.bootstrap, rdkafka.create_topic(partitions=2), group])

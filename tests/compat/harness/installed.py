@@ -17,14 +17,20 @@ class Installed:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
-    def java(self, jars: str, classes: str | None = None, log_level: str = "warn") -> Command:
+    def java(
+        self,
+        jars: str,
+        classes: str | None = None,
+        log_level: str = "warn",
+        flags: Command = JVM_FLAGS,
+    ) -> Command:
         """Returns `java` with a profile of pom.xml, and our own classes, on its class path."""
         path = [self._find(f"jars/{jars}", "a JDK and Maven") / "*"]
         if classes:
             path.append(self._find(f"classes/{classes}", "a JDK and Maven"))
         logging = f"-Dorg.slf4j.simpleLogger.defaultLogLevel={log_level}"
         times = "-Dorg.slf4j.simpleLogger.showDateTime=true"
-        return ["java", *JVM_FLAGS, logging, times, "-cp", ":".join(map(str, path))]
+        return ["java", *flags, logging, times, "-cp", ":".join(map(str, path))]
 
     def node(self) -> Command:
         return ["env", f"NODE_PATH={self._find('node/node_modules', 'Node.js and npm')}", "node"]

@@ -91,6 +91,9 @@ class Process:
     def __exit__(self, *_: object) -> None:
         self.kill()
 
+    def has_exited(self) -> bool:
+        return self._child.poll() is not None
+
     def lines(self) -> list[str]:
         """Returns the complete lines printed to stdout so far."""
         return self._stdout.read_text().split("\n")[:-1]
@@ -110,7 +113,7 @@ class Process:
         """Like `wait_until`, but fails at once if the process exits first."""
 
         def check() -> T | None:
-            exited = self._child.poll() is not None
+            exited = self.has_exited()
             result = condition()
             assert result or not exited, f"{what}: {self._describe_exit()}"
             return result

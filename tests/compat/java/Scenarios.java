@@ -8,7 +8,6 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
-import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicCollection;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.GroupSubscribedToTopicException;
@@ -139,16 +138,6 @@ record Scenarios(Clients clients, String topic, String group) {
             admin.deleteTopics(TopicCollection.ofTopicIds(List.of(id))).all().get();
             Check.eventually(
                     "the deletion", () -> !admin.listTopics().names().get().contains(name));
-        }
-    }
-
-    /** Not public, because it holds only for Tidelog. */
-    void transactionsAreUnsupported() {
-        try (var producer = clients.producer("transactional.id=" + group)) {
-            var error = Check.fails(KafkaException.class, producer::initTransactions);
-            if (!error.getMessage().contains("does not support transactions")) {
-                throw error;
-            }
         }
     }
 
