@@ -371,7 +371,9 @@ impl Recovery<'_> {
                     index.note(header, entry.max_timestamp(), entry.position, every);
                     log_tail = header.log_tail();
                     position = entry.end;
-                    if log_tail.next_index() <= self.mark {
+                    // The mark includes entries that were synced only in the journal. If their
+                    // replay failed, the log is salvaged, and they may be only in the page cache.
+                    if self.purpose == Purpose::Open && log_tail.next_index() <= self.mark {
                         safe_end = position;
                     }
                     continue;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tidelog_log::disk::{self, Disk, Open};
 use tidelog_log::flusher::{InlineFlusher, ThreadFlusher};
 use tidelog_log::sim::{Action, CrashPlan, Fault, SimDisk};
-use tidelog_log::{Log, OpenError};
+use tidelog_log::{Log, OpenError, Salvaged};
 use tidelog_types::{LogIndex, PartitionId, RaftGroupId};
 
 use crate::support::*;
@@ -287,6 +287,24 @@ fn a_log_that_cannot_be_restored_must_catch_up() {
     let node = Node::start(&it.disk);
     assert!(matches!(open(&node, 2), Err(OpenError::Unfinished { .. })));
     assert_eq!(contents(&open(&node, 1).unwrap()).len(), 1);
+}
+
+/// After a failed fsync, the replayed entries can be read from the page cache but are not on disk.
+#[test]
+fn catching_up_makes_the_entries_of_a_failed_replay_durable() {
+    let it = Fixture::new();
+    it.round();
+    it.round();
+    it.tick(1);
+    it.disk.crash(CrashPlan::LoseAll);
+    it.fail(Action::Sync, &files_of(2), 1);
+    let node = Node::start(&it.disk);
+    let Ok(Salvaged::Prefix(log)) = Log::salvage(&node.env, id(2), &node.config) else {
+        panic!("the log has no entries");
+    };
+    assert_eq!(contents(&log).len(), 2);
+    log.finish_salvage().unwrap();
+    it.assert_survives(2);
 }
 
 #[test]
