@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tidelog_log::disk::{Disk, File, Open};
 use tidelog_log::sim::{CrashPlan, Fault, Image, SimDisk};
 
+use crate::invariants::rot_is_found::OVERWRITTEN;
 use crate::trace::{Digest, Trace};
 
 /// A disk that records every operation in the trace. Clones share the same disk.
@@ -25,6 +26,8 @@ pub(crate) struct TracedDisk {
     was_full: Arc<AtomicBool>,
     /// The durable contents just before the disk was wiped or corrupted.
     lost: Arc<Mutex<Option<Image>>>,
+    /// The positions of the flipped bits that are still on the disk.
+    flipped: Arc<Mutex<Vec<(PathBuf, u64)>>>,
     trace: Trace,
 }
 
@@ -42,7 +45,7 @@ impl TracedDisk {
         let power = Arc::new(Mutex::new(Power::On));
         let (node, disk, lost) = (node.into(), SimDisk::new(), Arc::default());
         let (boots, failed, was_full) = (Arc::default(), Arc::default(), Arc::default());
-        Self { node, disk, power, boots, failed, was_full, lost, trace }
+        Self { node, disk, power, boots, failed, was_full, lost, flipped: Arc::default(), trace }
     }
 
     /// Returns a copy of the data that would survive a power failure now.
@@ -99,6 +102,7 @@ impl TracedDisk {
     /// Permanently flips the given bits.
     pub(crate) fn flip(&self, bits: &[(PathBuf, u64)]) -> io::Result<()> {
         *self.lost() = Some(self.look_at_durable(Image::clone));
+        self.flipped().extend(bits.iter().map(|(path, bit)| (path.clone(), bit / 8)));
         bits.iter().try_for_each(|(path, bit)| self.disk.flip(path, *bit))
     }
 
@@ -136,6 +140,15 @@ impl TracedDisk {
 
     fn lost(&self) -> MutexGuard<'_, Option<Image>> {
         self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn flipped(&self) -> MutexGuard<'_, Vec<(PathBuf, u64)>> {
+        self.flipped.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Forgets the flipped bits in a range of a file, and returns whether it had any.
+    fn forget_flipped(&self, path: &Path, bytes: Range<u64>) -> bool {
+        self.flipped().extract_if(.., |(of, at)| of == path && bytes.contains(at)).count() > 0
     }
 
     fn power(&self) -> MutexGuard<'_, Power> {
@@ -203,6 +216,7 @@ impl Disk for TracedDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.forget_flipped(path, 0..u64::MAX);
         self.change("remove", path, || self.disk.remove_file(path))
     }
 
@@ -246,7 +260,13 @@ impl File for TracedFile {
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         let write = || self.file.write_at(slices, position);
-        self.change(format_args!("write @{position} {}", Digest(slices)), write)
+        self.change(format_args!("write @{position} {}", Digest(slices)), write)?;
+        let end = position + slices.iter().map(|slice| slice.len() as u64).sum::<u64>();
+        if self.disk.forget_flipped(&self.path, position..end) {
+            let (node, path) = (&self.disk.node, self.path.display());
+            self.disk.trace.line(format_args!("disk name=\"{node}\" {OVERWRITTEN} {path}"));
+        }
+        Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -258,6 +278,7 @@ impl File for TracedFile {
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.disk.forget_flipped(&self.path, bytes..u64::MAX);
         self.change(format_args!("truncate {bytes}"), || self.file.set_len(bytes))
     }
 

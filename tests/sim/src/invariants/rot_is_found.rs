@@ -8,11 +8,15 @@ pub(crate) type Rotten = BTreeMap<(u32, String), usize>;
 /// The message that a broker logs when it quarantines a replica.
 const OUT: &str = "quarantined a replica that failed to open";
 
-/// Checks that each corrupted replica logged its quarantine.
+/// What the disk traces when a write replaces a flipped bit in place, as a replay of the journal does.
+pub(crate) const OVERWRITTEN: &str = "overwrote a flipped bit in";
+
+/// Checks that each corrupted replica logged its quarantine, unless the journal has restored it.
 pub(crate) fn check(rotten: &Rotten, trace: &str) -> Result<(), String> {
     let found = |(broker, group): &(u32, String), since: usize| {
         let host = format!("name=\"broker-{broker}\"");
-        let mut outs = trace[since..].lines().filter(|line| line.contains(OUT));
+        let mut outs =
+            trace[since..].lines().filter(|line| line.contains(OUT) || line.contains(OVERWRITTEN));
         outs.any(|line| line.contains(&host) && names(line, group))
     };
     match rotten.iter().find(|(replica, since)| !found(replica, **since)) {
