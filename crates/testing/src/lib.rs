@@ -229,6 +229,21 @@ impl Cluster {
         slot.ready().await
     }
 
+    /// Like [`Cluster::restart`] for every broker. Use it when a majority is down, because no broker
+    /// is ready without one.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn restart_all(&mut self) -> Result<(), Error> {
+        for slot in self.slots.iter_mut().filter(|slot| slot.running.is_none()) {
+            slot.running = Some(Running::start(&slot.config).await?);
+        }
+        for slot in &mut self.slots {
+            slot.ready().await?;
+        }
+        Ok(())
+    }
+
     /// Returns the data directory of broker `id`.
     ///
     /// # Panics

@@ -55,6 +55,11 @@ fn elsewhere(canary: Canary) -> Option<Test> {
         Canary::MarkerRepeated => {
             test("tidelog-state", "a_repeated_marker_does_not_end_the_next_transaction")
         }
+        // Any later request of the producer also finishes the transaction.
+        Canary::DecisionNotResumed => test(
+            "tidelog-testing",
+            "a_new_coordinator_finishes_the_commit_of_a_producer_that_is_gone",
+        ),
         // The simulated readers of a compacted topic cannot tell which records should remain.
         Canary::AbortedKeysCompact => {
             test("tidelog-testing", "compaction_keeps_the_last_committed_record_of_each_key")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tidelog_client::admin::TransactionState;
+use tidelog_client::admin::{NewTopic, TransactionState};
 use tidelog_client::{ErrorCode, Isolation, Offset, Recovery};
 use tidelog_testing::Cluster;
 
@@ -120,4 +120,22 @@ async fn an_open_transaction_survives_the_kill_of_each_broker() {
     }
     settle(&client).await;
     assert_eq!(read(&client, "output").await, ["1", "2", "3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_coordinator_finishes_the_commit_of_a_producer_that_is_gone() {
+    let mut cluster = Cluster::start(3).await.unwrap();
+    let client = connect(&cluster).await;
+    let new = NewTopic::new("output".parse().unwrap()).partitions(1).replication_factor(1);
+    client.admin().create_topics([new]).await.unwrap();
+    let described = client.admin().describe_topic(&"output".parse().unwrap()).await.unwrap();
+    let mut producer = producer(&client, "teller").await;
+    let open = write(&mut producer, &["output"], "decided").await;
+    // The partition's only replica is down, so the commit is decided but gets no marker.
+    cluster.kill(described.partitions[0].replicas[0].0);
+    open.commit().await.unwrap();
+    cluster.running().into_iter().for_each(|broker| cluster.kill(broker));
+    cluster.restart_all().await.unwrap();
+    settle(&client).await;
+    assert_eq!(read(&client, "output").await, ["decided"]);
 }
