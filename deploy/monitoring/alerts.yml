@@ -83,6 +83,13 @@ groups:
         annotations:
           summary: "Records of {{ $labels.topic }} were deleted before group {{ $labels.group }} read them, in {{ $value }} partitions"
           act: "Reset the group's offsets with tidelog group seek, then raise retention.ms or add members."
+      - alert: TidelogTransactionOpen
+        # Lag counts only up to an open transaction, so the lag alert does not cover this.
+        expr: max by (job, topic, partition) (tidelog_partition_open_transaction_seconds) > 900
+        labels: {severity: page}
+        annotations:
+          summary: "A transaction has held back the consumers of {{ $labels.topic }}/{{ $labels.partition }} for {{ $value | humanizeDuration }}"
+          act: "Run tidelog transaction list --partition {{ $labels.topic }}/{{ $labels.partition }}. Restart its producer, or abort it."
       - alert: TidelogLagUnknown
         expr: max by (job) (tidelog_group_partitions_unknown) > 0
         for: 5m

@@ -38,6 +38,25 @@ tests:
               summary: "Records of orders were deleted before group billing read them, in 2 partitions"
               act: "Reset the group's offsets with tidelog group seek, then raise retention.ms or add members."
 
+  # One transaction stays open, and those of another partition end in time.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_partition_open_transaction_seconds{job="tidelog",instance="a:8071",topic="orders",partition="0"}'
+        values: "0+60x20"
+      - series: 'tidelog_partition_open_transaction_seconds{job="tidelog",instance="a:8071",topic="orders",partition="1"}'
+        values: "30x20"
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: TidelogTransactionOpen
+        exp_alerts:
+          - exp_labels: {severity: page, job: tidelog, topic: orders, partition: "0"}
+            exp_annotations:
+              summary: "A transaction has held back the consumers of orders/0 for 16m 0s"
+              act: "Run tidelog transaction list --partition orders/0. Restart its producer, or abort it."
+      - eval_time: 14m
+        alertname: TidelogTransactionOpen
+        exp_alerts: []
+
   # One partition changes its leader every minute, and another keeps its leader.
   - interval: 1m
     input_series:
