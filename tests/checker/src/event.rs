@@ -332,6 +332,6 @@ pub struct Observed<'a> {
     /// The record's id, as in [`Written::id`].
     pub id: u64,
     /// Whether this is the final read, which began after all transactions had ended.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub last: bool,
 }
