@@ -200,6 +200,8 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     let mut documented = documented();
     // This one has a sample only after a Kafka request. `kafka::wire` checks it.
     assert!(documented.remove("tidelog_kafka_requests_total"));
+    // This one has a sample only during a transaction. The end-to-end tests check it.
+    assert!(documented.remove("tidelog_partition_open_transaction_seconds"));
     // These have samples only with TLS. `tls` checks them.
     documented.retain(|name| !name.starts_with("tidelog_tls_"));
     assert!(documented.len() > 50);
