@@ -23,9 +23,12 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The most transactions that one check aborts per coordinator.
 const ABORTS_MAX: usize = 256;
 
-/// When the leader first saw each open transaction that began in the future by its clock, for
-/// example under a leader whose clock was wrong. Such a transaction expires by the monotonic clock.
-type StartedAhead = BTreeMap<TransactionalId, (TransactionNumber, Instant)>;
+/// How long a leader must have seen a transaction before the wall clock may expire it. A leader
+/// whose clock is ahead of its predecessor's would otherwise abort transactions that have just begun.
+const SKEW_GRACE: Duration = Duration::from_secs(30);
+
+/// When this broker first saw each open transaction as its coordinator, by the monotonic clock.
+type FirstSeen = BTreeMap<TransactionalId, (TransactionNumber, Instant)>;
 
 /// Maintains the transactions of all coordinators that this broker leads, until the broker stops.
 pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
@@ -37,12 +40,12 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
     if enabled.await.is_err() {
         return;
     }
-    let mut ahead = StartedAhead::new();
+    let mut open = FirstSeen::new();
     loop {
         cluster.node.ticker().tick(CHECK_INTERVAL).await;
-        let earlier = std::mem::take(&mut ahead);
+        let earlier = std::mem::take(&mut open);
         let led = cluster.led_coordinators();
-        let expired = led.iter().flat_map(|led| check(&core, led, &earlier, &mut ahead)).collect();
+        let expired = led.iter().flat_map(|led| check(&core, led, &earlier, &mut open)).collect();
         abort(&core, expired).await;
     }
 }
@@ -51,8 +54,8 @@ pub(crate) async fn maintain(core: Arc<Core>, cluster: Arc<Cluster>) {
 fn check(
     core: &Arc<Core>,
     led: &LocalCoordinator,
-    earlier: &StartedAhead,
-    ahead: &mut StartedAhead,
+    earlier: &FirstSeen,
+    open: &mut FirstSeen,
 ) -> Vec<(LocalTransaction, TransactionNumber)> {
     let now = led.cluster.node.now();
     let (mut decided, mut expired) = (Vec::new(), Vec::new());
@@ -66,10 +69,11 @@ fn check(
             }
             let number = transaction.number();
             let seen = earlier.get(id).filter(|(of, _)| *of == number).map(|(_, seen)| *seen);
-            let seen = seen.or_else(|| (transaction.started() > Some(now)).then(Instant::now));
-            ahead.extend(seen.map(|seen| (id.clone(), (number, seen))));
-            let is_overdue = seen.is_some_and(|seen| seen.elapsed() > transaction.timeout());
-            if (is_overdue || transaction.is_expired(now)) && expired.len() < ABORTS_MAX {
+            let seen = seen.unwrap_or_else(Instant::now);
+            open.insert(id.clone(), (number, seen));
+            if is_overdue(transaction.timeout(), seen.elapsed(), transaction.is_expired(now))
+                && expired.len() < ABORTS_MAX
+            {
                 expired.push((local(), number));
             }
         }
@@ -78,6 +82,13 @@ fn check(
         core.completions.start(transaction);
     }
     expired
+}
+
+/// Whether a transaction that this leader has seen for `seen_for` must be aborted. The wall clock
+/// counts too, because frequent failovers would otherwise keep a transaction open forever.
+fn is_overdue(timeout: Duration, seen_for: Duration, is_expired_by_clock: bool) -> bool {
+    (seen_for > timeout && !canary!(TransactionNeverExpires))
+        || (is_expired_by_clock && seen_for > SKEW_GRACE)
 }
 
 async fn abort(core: &Core, expired: Vec<(LocalTransaction, TransactionNumber)>) {
@@ -93,4 +104,18 @@ async fn abort(core: &Core, expired: Vec<(LocalTransaction, TransactionNumber)>)
         }
     });
     join_all(aborts).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_clock_neither_aborts_a_new_transaction_nor_keeps_an_old_one() {
+        let is_overdue = |seen_for, is_expired_by_clock| {
+            is_overdue(Duration::from_secs(60), Duration::from_secs(seen_for), is_expired_by_clock)
+        };
+        assert_eq!([is_overdue(1, true), is_overdue(31, true)], [false, true]);
+        assert_eq!([is_overdue(31, false), is_overdue(61, false)], [false, true]);
+    }
 }
