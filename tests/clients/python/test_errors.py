@@ -41,7 +41,7 @@ UNKNOWN_GROUP = Case({"group_id": "missing"}, Code.NOT_FOUND, "GROUP_ID_NOT_FOUN
 UNKNOWN_TRANSACTIONAL_ID = Case(
     {"transactional_id": "missing"}, Code.NOT_FOUND, "TRANSACTIONAL_ID_NOT_FOUND"
 )
-# Every request is valid, so only the tests that cover all RPCs can make it fail.
+# The request has no fields, so only the tests that cover all RPCs can make it fail.
 EMPTY_REQUEST = None
 
 
@@ -137,7 +137,7 @@ CASES = {
         "INVALID_TRANSACTION_TIMEOUT",
     ),
     "TransactionService.ListOpenTransactions": unknown_topic(TOPIC),
-    "TransactionService.ListTransactions": EMPTY_REQUEST,
+    "TransactionService.ListTransactions": invalid({"after": "a" * 40_000}),
     "TopicAdminService.AlterTopicDefaults": Case(
         {"configs": [{"name": "nonsense", "value": "1"}]}, Code.INVALID_ARGUMENT, "INVALID_CONFIG"
     ),

@@ -13,9 +13,9 @@ use tidelog_state::transaction::{Participant, Phase, Table, Transaction};
 use tidelog_types::{ErrorCode, FeatureLevel, TransactionalId};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::authorized_id;
 use super::producer::deadline;
 use super::route::route;
+use super::{authorized_id, transactional_id};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::coordinator::transactions::LocalTransaction;
@@ -80,6 +80,9 @@ pub(in crate::api) async fn list(
     session: &Session,
     request: ListTransactionsRequest,
 ) -> Result<ListTransactionsResponse, Error> {
+    if !request.after.is_empty() {
+        transactional_id(&request.after)?;
+    }
     let cluster = session.core.cluster()?;
     if !session.may_forward() {
         return Ok(list_local(&cluster, &request).await);
