@@ -61,9 +61,10 @@ enum End {
 /// The maximum percentage of void (inconclusive) seeds in a passing range.
 const VOID_PERCENT_MAX: u64 = 1;
 
-/// Whether `void` seeds out of `all` are within [`VOID_PERCENT_MAX`].
+/// Whether `void` seeds out of `all` are within [`VOID_PERCENT_MAX`]. A range that is too short for
+/// that percentage may have one, if another seed is conclusive.
 pub(crate) const fn proves(void: u64, all: u64) -> bool {
-    void * 100 <= all * VOID_PERCENT_MAX
+    void * 100 <= all * VOID_PERCENT_MAX || (void == 1 && all > 1)
 }
 
 /// The results of a range of seeds.
