@@ -2,6 +2,7 @@
 
 import shutil
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
 
@@ -77,9 +78,12 @@ class Cluster(ABC):
 
 
 class Tidelog(Cluster):
-    """Three Tidelog brokers with the Kafka listener."""
+    """Three Tidelog brokers with the Kafka listener.
 
-    def __init__(self, folder: Path, binary: Path) -> None:
+    `front_ends` opens further listeners: "amqp" and "sqs". `listeners` has their addresses.
+    """
+
+    def __init__(self, folder: Path, binary: Path, front_ends: Sequence[str] = ()) -> None:
         super().__init__(folder, 3)
         self.binary = binary
         self.listeners = {
@@ -87,6 +91,7 @@ class Tidelog(Cluster):
             "internal": self._allocate_addresses(),
             "http": self._allocate_addresses(),
             "kafka": self.addresses,
+            **{name: self._allocate_addresses() for name in front_ends},
         }
         self.cli = Cli(binary, ",".join(self.listeners["client"].values()))
 
@@ -103,14 +108,12 @@ class Tidelog(Cluster):
 
     def _settings(self, broker: int) -> str:
         voters = [f"{voter}@{address}" for voter, address in self.listeners["internal"].items()]
+        binds = "".join(f'listener.{k}.bind = "{v[broker]}"\n' for k, v in self.listeners.items())
         return f"""\
 broker_id = {broker}
 data_dir = "{self._data_dir(broker)}"
 initial_brokers = {voters}
-listener.client.bind = "{self.listeners["client"][broker]}"
-listener.internal.bind = "{self.listeners["internal"][broker]}"
-listener.http.bind = "{self.listeners["http"][broker]}"
-listener.kafka.bind = "{self.addresses[broker]}"
+{binds}\
 kafka.group_initial_rebalance_delay = "0ms"
 """
 

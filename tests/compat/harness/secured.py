@@ -2,6 +2,7 @@
 
 import hashlib
 import secrets
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -49,8 +50,8 @@ class SecuredTidelog(TlsTidelog):
     CLIENT_AUTH = "optional"
     LOG_LEVEL = "info"
 
-    def __init__(self, folder: Path, binary: Path) -> None:
-        super().__init__(folder, binary)
+    def __init__(self, folder: Path, binary: Path, front_ends: Sequence[str] = ()) -> None:
+        super().__init__(folder, binary, front_ends)
         self.provider = Provider(self.certificates.server)
         self.client = ClientTls(self.certificates.root, None)
         self.anonymous = Login("User:ANONYMOUS", self.client)

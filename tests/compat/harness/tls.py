@@ -3,6 +3,7 @@
 import re
 import socket
 import ssl
+from collections.abc import Sequence
 from dataclasses import dataclass
 from http.client import HTTPResponse
 from pathlib import Path
@@ -71,14 +72,14 @@ def connect(address: str) -> socket.socket:
 
 
 class TlsTidelog(Tidelog):
-    """Three brokers with `tls.mode = require` and mutual TLS on all four listeners."""
+    """Three brokers with `tls.mode = require` and mutual TLS on all listeners."""
 
     CLIENT_AUTH = "required"
     # The broker logs at most one rejection per second as a warning, and the others as debug.
     LOG_LEVEL = "debug"
 
-    def __init__(self, folder: Path, binary: Path) -> None:
-        super().__init__(folder, binary)
+    def __init__(self, folder: Path, binary: Path, front_ends: Sequence[str] = ()) -> None:
+        super().__init__(folder, binary, front_ends)
         self.certificates = Certificates(folder)
         self.client = ClientTls(self.certificates.root, self.certificates.client)
         self.client_config = self.client.rdkafka()
