@@ -22,6 +22,7 @@ use crate::environment::Environment;
 use crate::limits;
 use crate::limits::budget::Budget;
 use crate::metrics::counters::Counters;
+use crate::queues::QueueRuntime;
 use crate::security::{Security, audit};
 use crate::{GaugeGuard, KafkaCounters, Tls, metrics};
 
@@ -48,6 +49,8 @@ pub struct Core {
     pub(crate) lags: Lags,
     /// The tasks that finish decided transactions.
     pub(crate) completions: Completions,
+    /// The tasks and counters of queues.
+    pub(crate) queues: QueueRuntime,
     /// The memory budget for produced batches that are waiting for an ack.
     pub(crate) in_flight: Arc<Budget>,
     /// The memory budget for batches that were read for consumers but not sent yet.
@@ -110,6 +113,7 @@ impl Core {
             sessions: Sessions::default(),
             lags: Lags::default(),
             completions: Completions::default(),
+            queues: QueueRuntime::default(),
             in_flight: Budget::new(in_flight.bytes()),
             fetched: Budget::new(fetched.bytes()),
             subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),

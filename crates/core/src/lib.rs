@@ -38,6 +38,7 @@
 //! | `session`, [`auth`] | the entry point, and authorization |
 //! | `security` | authentication, ACLs, quotas and the audit log |
 //! | `api` | the calls of a session |
+//! | [`queues`] | leases records to workers, and relays them to any broker |
 //! | `tls` | the certificates of the listeners, and of connections to other brokers |
 //! | `peer` | calls between brokers; the only module that uses gRPC |
 //! | `cluster` | this broker's copy of the metadata, and proposals to the controller |
@@ -72,6 +73,7 @@ pub mod limits;
 mod metrics;
 mod network;
 mod peer;
+pub mod queues;
 mod replicas;
 mod security;
 mod session;

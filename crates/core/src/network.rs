@@ -53,6 +53,10 @@ pub enum Endpoint {
     Http,
     /// Kafka's protocol.
     Kafka,
+    /// AMQP 0-9-1.
+    Amqp,
+    /// The JSON protocol of Amazon SQS.
+    Sqs,
 }
 
 impl Endpoint {
@@ -64,6 +68,8 @@ impl Endpoint {
             Self::Internal => ListenerName::Internal.as_str(),
             Self::Http => ListenerName::Http.as_str(),
             Self::Kafka => "kafka",
+            Self::Amqp => "amqp",
+            Self::Sqs => "sqs",
         }
     }
 }

@@ -129,6 +129,8 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::InconsistentGroupProtocol
         | ErrorCode::RebalanceInProgress
         | ErrorCode::NonEmptyGroup
+        | ErrorCode::QueueFull
+        | ErrorCode::QueueLocked
         | ErrorCode::FencedInstanceId
         | ErrorCode::UnreleasedInstanceId
         | ErrorCode::FencedMemberEpoch

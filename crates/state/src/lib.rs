@@ -13,7 +13,8 @@
 //! | [`metadata`] | one per cluster | brokers, topics, configs, feature level | the KRaft controller |
 //! | [`group`] | one per coordinator | consumer groups and committed offsets | the group coordinator |
 //!
-//! The state machine of a coordinator also holds its [`transaction`]s.
+//! The state machine of a coordinator also holds its [`transaction`]s, and that of a partition
+//! holds the progress of its [`queue`]s.
 //!
 //! # The life of a command
 //!
@@ -52,6 +53,7 @@ mod deprecated;
 pub mod group;
 pub mod metadata;
 pub mod partition;
+pub mod queue;
 pub mod transaction;
 
 pub use codec::DecodeError;

@@ -91,11 +91,17 @@ pub enum Canary {
     TransactionNeverExpires,
     /// Compaction lets aborted records supersede committed ones.
     AbortedKeysCompact,
+    /// A queue lets a worker settle a record that another worker has leased since.
+    StaleLeaseAccepted,
+    /// An ordered queue leases a record before the earlier records of its key are finished.
+    KeyOrderIgnored,
+    /// A queue finishes a rejected record without writing its dead letter.
+    DeadLetterDropped,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 41] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -134,6 +140,9 @@ impl Canary {
         Self::AbortedOffsetsCommitted,
         Self::TransactionNeverExpires,
         Self::AbortedKeysCompact,
+        Self::StaleLeaseAccepted,
+        Self::KeyOrderIgnored,
+        Self::DeadLetterDropped,
     ];
 
     /// Finds a bug by name, ignoring case.

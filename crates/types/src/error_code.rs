@@ -185,9 +185,9 @@ error_codes! {
     SecurityDisabled = 54, "SECURITY_DISABLED", Invalid;
     /// The caller has used up one of its quotas.
     QuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", Retry;
-    /// The user or token does not exist.
+    /// The user, token, queue or exchange does not exist.
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND", Invalid;
-    /// The user already exists.
+    /// The user already exists, or the queue exists with other settings.
     DuplicateResource = 92, "DUPLICATE_RESOURCE", Invalid;
     /// The user name or password is not allowed.
     UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL", Invalid;
@@ -195,6 +195,10 @@ error_codes! {
     Unauthenticated = 1005, "UNAUTHENTICATED", Invalid;
     /// The credential of an open call has expired or was revoked. A new call authenticates again.
     ReauthenticationRequired = 1006, "REAUTHENTICATION_REQUIRED", Retry;
+    /// The queue is at its maximum length, or has too many delayed records.
+    QueueFull = 1007, "QUEUE_FULL", Invalid;
+    /// Another connection or consumer has exclusive use of the queue.
+    QueueLocked = 1008, "QUEUE_LOCKED", Invalid;
     /// The request does not fit the state of the producer's transaction.
     InvalidTxnState = 48, "INVALID_TXN_STATE", Invalid;
     /// The transactional id has expired, or belongs to another producer id.

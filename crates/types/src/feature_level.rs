@@ -43,6 +43,8 @@ impl FeatureLevel {
 
     /// Producers may use transactions.
     pub const TRANSACTIONS: Self = Self(11);
+    /// Topics may have queues, and the metadata holds queues and exchanges.
+    pub const QUEUES: Self = Self(12);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -72,7 +74,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 11] = [
+pub const FEATURES: [Feature; 12] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -127,6 +129,11 @@ pub const FEATURES: [Feature; 11] = [
         level: FeatureLevel::TRANSACTIONS,
         name: "transactions",
         allows: "atomic writes to several partitions and consumer groups",
+    },
+    Feature {
+        level: FeatureLevel::QUEUES,
+        name: "queues",
+        allows: "queues, for gRPC, AMQP and SQS clients and for Kafka share groups",
     },
 ];
 

@@ -67,6 +67,7 @@ mod ids;
 mod names;
 pub mod partitioner;
 mod positions;
+pub mod queue;
 #[cfg(tidelog_faults)]
 pub mod repeats;
 pub mod sync;

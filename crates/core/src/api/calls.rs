@@ -6,6 +6,7 @@
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1;
 
+use super::queues::native as queues;
 use super::transactions::{describe, orphans, producer};
 use super::{groups, offsets, produce, records};
 use crate::security::audit::requests::Audited;
@@ -149,6 +150,31 @@ calls! {
         = Self::handle_finalize_upgrade, Admin;
     /// Changes this broker's log filter.
     set_log_level(SetLogLevelRequest) -> SetLogLevelResponse = Self::handle_set_log_level;
+}
+
+// The calls that change a queue audit the change themselves.
+calls! {
+    run;
+    /// Creates a queue.
+    create_queue(CreateQueueRequest) -> CreateQueueResponse = queues::create;
+    /// Lists one page of the queues that the caller may describe.
+    list_queues(ListQueuesRequest) -> ListQueuesResponse = queues::list, Admin;
+    /// Returns a queue's settings and counts.
+    describe_queue(DescribeQueueRequest) -> DescribeQueueResponse = queues::describe, Group;
+    /// Deletes a queue.
+    delete_queue(DeleteQueueRequest) -> DeleteQueueResponse = queues::delete;
+    /// Finishes a queue's ready and delayed records.
+    purge_queue(PurgeQueueRequest) -> PurgeQueueResponse = queues::purge, Admin;
+    /// Moves a queue to another position.
+    seek_queue(SeekQueueRequest) -> SeekQueueResponse = queues::seek, Admin;
+    /// Moves dead letters back to their queue.
+    redrive_queue(RedriveQueueRequest) -> RedriveQueueResponse = queues::redrive, Admin;
+    /// Writes records to a queue.
+    send(SendRequest) -> SendResponse = queues::send;
+    /// Leases records of a queue.
+    receive(ReceiveRequest) -> ReceiveResponse = queues::receive;
+    /// Settles leased records.
+    settle(SettleRequest) -> SettleResponse = queues::settle;
 }
 
 // The calls that change the security tables audit each change themselves.

@@ -18,7 +18,7 @@ use crate::replicas::hosted::Replica;
 
 /// Returns the partition if this broker leads it. Fails if the client knows a newer leader epoch
 /// than this broker does.
-pub(super) fn serving(
+pub(crate) fn serving(
     cluster: &Cluster,
     group: RaftGroupId,
     leader_epoch: Option<i32>,
@@ -34,7 +34,7 @@ pub(super) fn serving(
 /// Returns watermarks that include everything committed before the call. A quorum confirms the
 /// leadership first, so that a deposed leader cannot hide acknowledged records or reject a valid
 /// offset.
-pub(super) async fn fresh_view(
+pub(crate) async fn fresh_view(
     session: &Session,
     cluster: &Cluster,
     partition: &Partition,
@@ -53,7 +53,7 @@ pub(super) async fn fresh_view(
 }
 
 /// The offset at which a read with `isolation` stops.
-pub(super) fn visible_end(
+pub(crate) fn visible_end(
     partition: &Partition,
     view: &Watermarks,
     isolation: Isolation,
@@ -65,7 +65,7 @@ pub(super) fn visible_end(
 }
 
 /// Resolves `spec` to an offset between the log start and the high watermark.
-pub(super) async fn resolve(
+pub(crate) async fn resolve(
     partition: &Partition,
     view: Watermarks,
     spec: &Spec,
@@ -99,7 +99,7 @@ pub(super) async fn resolve(
 
 /// Finds the first record at or after `time`. The search covers all committed records, so it first
 /// waits until they are on this replica's own disk.
-pub(super) async fn find_time(
+pub(crate) async fn find_time(
     partition: &Partition,
     view: Watermarks,
     time: Timestamp,
@@ -118,7 +118,7 @@ pub(super) async fn find_time(
 }
 
 /// Converts a failed read into a protocol error.
-pub(super) fn read_error(err: &ReadError) -> Error {
+pub(crate) fn read_error(err: &ReadError) -> Error {
     let code = match err {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Corrupt(_) => ErrorCode::CorruptMessage,

@@ -30,6 +30,7 @@ use crate::coordinator;
 use crate::core::{Core, Phase};
 use crate::network::Endpoint;
 use crate::peer::connections::Peers;
+use crate::queues;
 use crate::replicas::{journal, leaders, reassignment, reconcile, repair};
 use crate::security::{self, audit};
 
@@ -106,6 +107,8 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));
     let transactions = coordinator::transactions::maintain(Arc::clone(&core), Arc::clone(&cluster));
     tasks.spawn(never_fails(transactions));
+    tasks.spawn(never_fails(queues::leader::supervise(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(queues::delete_orphans(Arc::clone(&core), Arc::clone(&cluster))));
     let journal = core.config.journal.clone();
     tasks.spawn(never_fails(journal::enable(Arc::clone(&cluster), journal)));
     let (config, env) = (core.config().clone(), core.env.clone());

@@ -6,7 +6,7 @@ use crate::limits;
 pub(super) fn check(config: &Settings) -> Result<(), ConfigError> {
     let problem = members(config)
         .or_else(|| listeners(config))
-        .or_else(|| config.tls.problem())
+        .or_else(|| config.all_tls().find_map(|(name, tls)| tls.problem(name)))
         .or_else(|| config.security_problem())
         .or_else(|| limits_of(config))
         .or_else(|| timings(config));
@@ -76,14 +76,14 @@ fn listeners(config: &Settings) -> Option<String> {
         ("internal", &listener.internal),
         ("http", &listener.http),
     ];
-    let kafka = config.kafka.listener();
-    if kafka.is_none() && config.kafka.advertised.is_some() {
+    if config.kafka.bind.is_none() && config.kafka.advertised.is_some() {
         return Some(
             "listener.kafka.bind is missing: it is required with listener.kafka.advertised"
                 .to_owned(),
         );
     }
-    all.extend(kafka.iter().map(|kafka| ("kafka", kafka)));
+    let optional = config.optional_listeners();
+    all.extend(optional.iter().filter_map(|(name, one)| Some((name.as_str(), one.as_ref()?))));
     for (n, (name, one)) in all.iter().enumerate() {
         let same = |other: &&(&str, &super::ListenerConfig)| other.1.bind == one.bind;
         if let Some((other, _)) = all[..n].iter().find(same).filter(|_| one.bind.port != 0) {
@@ -99,7 +99,8 @@ fn listeners(config: &Settings) -> Option<String> {
             ));
         }
         let told_by_initial_brokers = *name == "internal" && config.seeds.is_empty();
-        if !told_by_initial_brokers && advertised.is_none() && one.bind.is_unspecified() {
+        let is_advertised = !told_by_initial_brokers && !["amqp", "sqs"].contains(name);
+        if is_advertised && advertised.is_none() && one.bind.is_unspecified() {
             return Some(format!(
                 "listener.{name}.advertised is missing: it is required with the wildcard address {}",
                 one.bind

@@ -155,6 +155,30 @@ keys! {
     "Like `listener.client.tls.client_ca`, for the Kafka listener."
     "listener.kafka.tls.client_auth": ClientAuth = tls.kafka.client_auth;
     "Like `listener.client.tls.client_auth`, for the Kafka listener."
+    "listener.amqp.bind": Option<HostPort> = amqp.bind;
+    "The address on which the broker serves [AMQP 0-9-1 clients](amqp.md). Without it, the AMQP listener is off."
+    "listener.amqp.tls.mode": TlsMode = amqp.tls.mode;
+    "Like `listener.client.tls.mode`, for the AMQP listener."
+    "listener.amqp.tls.cert": Option<PathBuf> = amqp.tls.cert;
+    "Like `listener.client.tls.cert`, for the AMQP listener."
+    "listener.amqp.tls.key": Option<PathBuf> = amqp.tls.key;
+    "Like `listener.client.tls.key`, for the AMQP listener."
+    "listener.amqp.tls.client_ca": Option<PathBuf> = amqp.tls.client_ca;
+    "Like `listener.client.tls.client_ca`, for the AMQP listener."
+    "listener.amqp.tls.client_auth": ClientAuth = amqp.tls.client_auth;
+    "Like `listener.client.tls.client_auth`, for the AMQP listener."
+    "listener.sqs.bind": Option<HostPort> = sqs.bind;
+    "The address on which the broker serves [SQS clients](sqs.md). Without it, the SQS listener is off."
+    "listener.sqs.tls.mode": TlsMode = sqs.tls.mode;
+    "Like `listener.client.tls.mode`, for the SQS listener."
+    "listener.sqs.tls.cert": Option<PathBuf> = sqs.tls.cert;
+    "Like `listener.client.tls.cert`, for the SQS listener."
+    "listener.sqs.tls.key": Option<PathBuf> = sqs.tls.key;
+    "Like `listener.client.tls.key`, for the SQS listener."
+    "listener.sqs.tls.client_ca": Option<PathBuf> = sqs.tls.client_ca;
+    "Like `listener.client.tls.client_ca`, for the SQS listener."
+    "listener.sqs.tls.client_auth": ClientAuth = sqs.tls.client_auth;
+    "Like `listener.client.tls.client_auth`, for the SQS listener."
     "security.authorization": AuthorizationMode = security.authorization;
     "With `off`, every client is anonymous and may do everything. With `enforce`, clients must authenticate and may do only what an [ACL](access-control.md) allows. `warn` is the step between: it checks the credentials that clients present, and records what `enforce` would deny."
     "security.admin_token_sha256": Vec<TokenHash> = security.admin_token_sha256;
@@ -162,13 +186,13 @@ keys! {
     "security.admins": Vec<String> = security.admins;
     "Further principals to which ACLs and quotas don't apply, such as `User:CN=ops` or `Group:oidc:sre`. Use the same list on all brokers."
     "security.anonymous_clients": bool = security.anonymous_clients;
-    "Whether `enforce` admits gRPC and Kafka clients without credentials, as `User:ANONYMOUS`. They get what the ACLs allow that principal and `User:*`."
+    "Whether `enforce` admits clients without credentials, as `User:ANONYMOUS`. They get what the ACLs allow that principal and `User:*`."
     "security.anonymous_metrics": bool = security.anonymous_metrics;
     "Whether `/metrics` needs no credentials. Otherwise it needs `Describe` on the cluster, because metrics name topics and groups."
     "security.certificate_principal": CertificatePrincipal = security.certificate_principal;
     "What names the user of a client certificate: the whole subject, as in `User:CN=billing,O=Shop`, or its common name, as in `User:billing`. With `common_name`, the CA can issue a certificate for any user except `admin`."
     "security.insecure": bool = security.insecure;
-    "Accepts listeners that are reachable from other machines without `tls.mode = require` and `enforce`. Without this key, such a client or internal listener causes a warning, and such a Kafka listener keeps the broker from starting."
+    "Accepts listeners that are reachable from other machines without `tls.mode = require` and `enforce`. Without this key, such a client or internal listener causes a warning, and such a Kafka, AMQP or SQS listener keeps the broker from starting."
     "security.oidc.issuer": Option<String> = security.oidc.issuer;
     "The `iss` claim of the JWTs that the broker accepts. Without it, the broker accepts none."
     "security.oidc.audience": Option<String> = security.oidc.audience;
@@ -194,7 +218,7 @@ keys! {
     "limits.receive_bytes": ByteSize = limits.receive_bytes in "1MiB" to "64GiB";
     "The memory for partially received requests and for large responses that clients have not read yet. When it is full, gRPC calls fail with `RESOURCE_EXHAUSTED` and Kafka requests wait. A low value rejects large batches that arrive concurrently. A higher value uses more memory."
     "limits.connections": u32 = limits.connections in "16" to "100000";
-    "The maximum number of client connections, gRPC and Kafka together. Further connections wait to be accepted and may time out. A higher value uses more memory and file descriptors."
+    "The maximum number of client connections, in all protocols together. Further connections wait to be accepted and may time out. A higher value uses more memory and file descriptors."
     "limits.calls": u32 = limits.calls in "16" to "1000000";
     "The maximum number of concurrent client calls, including streams. Further calls fail with `RESOURCE_EXHAUSTED`. A higher value uses more memory."
     "limits.fetch_streams": u32 = limits.fetch_streams in "1" to "100000";

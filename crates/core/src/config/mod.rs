@@ -6,6 +6,7 @@
 //! that names the source, the key and the allowed values.
 
 mod check;
+mod front_ends;
 mod keys;
 mod load;
 mod reference;
@@ -25,6 +26,7 @@ use tidelog_types::BrokerId;
 
 use crate::network::ListenerName;
 
+pub use front_ends::OptionalListener;
 pub use load::ConfigError;
 pub use reference::reference;
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};

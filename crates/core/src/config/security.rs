@@ -155,7 +155,11 @@ impl Settings {
             ));
         }
         // Configurations with other exposed listeners have always been accepted.
-        self.exposure(Endpoint::Kafka).or_else(|| security.oidc.problem())
+        let optional = self.optional_listeners().map(|(name, _)| name);
+        optional
+            .into_iter()
+            .find_map(|name| self.exposure(name))
+            .or_else(|| security.oidc.problem())
     }
 
     fn exposure(&self, name: Endpoint) -> Option<String> {
@@ -163,6 +167,8 @@ impl Settings {
             Endpoint::Client => (&self.listener.client.bind, &self.tls.client),
             Endpoint::Internal => (&self.listener.internal.bind, &self.tls.internal),
             Endpoint::Kafka => (self.kafka.bind.as_ref()?, &self.tls.kafka),
+            Endpoint::Amqp => (self.amqp.bind.as_ref()?, &self.amqp.tls),
+            Endpoint::Sqs => (self.sqs.bind.as_ref()?, &self.sqs.tls),
             Endpoint::Http => return None,
         };
         let is_enforced =

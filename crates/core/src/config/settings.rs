@@ -7,8 +7,8 @@ use std::path::Path;
 use serde::Serialize;
 
 use super::{
-    Config, ConfigError, HostPort, ListenerConfig, ListenerTls, SecurityConfig, Span, TlsConfig,
-    check, load,
+    Config, ConfigError, HostPort, ListenerConfig, ListenerTls, OptionalListener, SecurityConfig,
+    Span, TlsConfig, check, load,
 };
 use crate::network::Endpoint;
 
@@ -31,6 +31,10 @@ pub struct Settings {
     pub journal: JournalConfig,
     /// The keys in `transactions`.
     pub transactions: TransactionsConfig,
+    /// The keys in `listener.amqp`.
+    pub amqp: OptionalListener,
+    /// The keys in `listener.sqs`.
+    pub sqs: OptionalListener,
 }
 
 /// The limits of transactions.
@@ -133,8 +137,10 @@ impl Settings {
             format!("\n[{name}]\n{keys}")
         }
         let mut text = self.config.print();
-        text.extend(self.kafka.listener().map(|listener| section("listener.kafka", &listener)));
-        for (name, tls) in self.tls.listeners() {
+        for (name, listener) in self.optional_listeners() {
+            text.extend(listener.map(|listener| section(&format!("listener.{name}"), &listener)));
+        }
+        for (name, tls) in self.all_tls() {
             if *tls != ListenerTls::default() {
                 text += &section(&format!("listener.{name}.tls"), tls);
             }
@@ -158,8 +164,8 @@ impl Settings {
 
     /// The TLS settings of each listener that is turned on.
     pub(crate) fn tls_of_listeners(&self) -> impl Iterator<Item = (Endpoint, &ListenerTls)> {
-        let is_on = |name: Endpoint| name != Endpoint::Kafka || self.kafka.bind.is_some();
-        self.tls.listeners().into_iter().filter(move |(name, _)| is_on(*name))
+        let optional = self.optional_listeners();
+        self.all_tls().filter(move |(name, _)| !optional.contains(&(*name, None)))
     }
 }
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::values::{Value, words};
 use crate::network::Endpoint;
 
-/// The TLS settings of all listeners.
+/// The TLS settings of the gRPC, HTTP and Kafka listeners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsConfig {
@@ -31,11 +31,6 @@ impl TlsConfig {
             (Endpoint::Http, &self.http),
             (Endpoint::Kafka, &self.kafka),
         ]
-    }
-
-    /// Describes the first key that is missing or would have no effect.
-    pub(super) fn problem(&self) -> Option<String> {
-        self.listeners().into_iter().find_map(|(name, tls)| tls.problem(name))
     }
 }
 
@@ -68,7 +63,8 @@ impl Default for ListenerTls {
 }
 
 impl ListenerTls {
-    fn problem(&self, name: Endpoint) -> Option<String> {
+    /// Describes the first key that is missing or would have no effect.
+    pub(super) fn problem(&self, name: Endpoint) -> Option<String> {
         if self.mode == TlsMode::Off {
             return None;
         }

@@ -254,6 +254,31 @@ pub const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The retry delay that the broker suggests when it is overloaded or unavailable.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+/// How long an operation on a queue is retried while its partition has no leader.
+pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The most AMQP consumers and `Work` streams on a broker. It also limits the share group members.
+pub const QUEUE_CONSUMERS_MAX: usize = 10_000;
+
+/// The lease of a record that a connected consumer has. If its broker fails, the record is delivered
+/// again after this long.
+pub const HELD_LEASE: Duration = Duration::from_secs(12);
+
+/// How often the consumer's broker renews that lease.
+pub const HELD_RENEWAL: Duration = Duration::from_secs(3);
+
+/// The most delayed records of a queue in one partition. The rest of its table is left for leases.
+pub const DELAYED_RECORDS_MAX: u64 = 50_000;
+
+/// The longest id by which a queue recognizes a repeated record, in bytes.
+pub const RECORD_ID_BYTES_MAX: usize = 512;
+
+/// The memory for the ids in all deduplication windows of a broker, in bytes.
+pub const DEDUP_BYTES_MAX: usize = 256 << 20;
+
+/// The largest AMQP message body, in bytes.
+pub const AMQP_BODY_BYTES_MAX: usize = 4 << 20;
+
 /// The largest Kafka request in bytes, as in Kafka, unless `limits.receive_bytes` is lower.
 pub const KAFKA_REQUEST_BYTES_MAX: usize = 100 << 20;
 

@@ -9,8 +9,13 @@ use super::memory::{
 };
 use super::*;
 use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
-use tidelog_state::metadata::{ACLS_MAX, QUOTAS_MAX, TOKENS_MAX, USERS_MAX};
+use tidelog_state::metadata::{
+    ACLS_MAX, BINDINGS_MAX, EXCHANGES_MAX, QUEUES_MAX, QUOTAS_MAX, TOKENS_MAX, USERS_MAX,
+};
 use tidelog_state::partition::OPEN_TRANSACTIONS_MAX;
+use tidelog_state::queue::{
+    ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, QUEUES_PER_TOPIC_MAX,
+};
 use tidelog_state::transaction::{IDS_MAX, PARTICIPANTS_MAX};
 use tidelog_types::batch::{HEADERS_MAX, RECORDS_MAX};
 
@@ -368,6 +373,36 @@ fn rows() -> Vec<Row> {
             time(HTTP_HEAD_TIMEOUT),
             "the connection is closed",
         ),
+        row("queues in a cluster", QUEUES_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("queues on one topic", QUEUES_PER_TOPIC_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("AMQP exchanges in a cluster", EXCHANGES_MAX.to_string(), "the channel is closed"),
+        row("AMQP bindings in a cluster", BINDINGS_MAX.to_string(), "the channel is closed"),
+        row("size of an AMQP message body", size(AMQP_BODY_BYTES_MAX), "the channel is closed"),
+        row(
+            "leased, delayed and held-back records of one queue in a partition",
+            ENTRIES_PER_QUEUE_MAX.to_string(),
+            "later records wait",
+        ),
+        row(
+            "the same for all queues of a partition",
+            ENTRIES_PER_PARTITION_MAX.to_string(),
+            "later records wait",
+        ),
+        row(
+            "delayed records of one queue in a partition",
+            DELAYED_RECORDS_MAX.to_string(),
+            "`QUEUE_FULL`",
+        ),
+        row(
+            "memory for the ids in all deduplication windows",
+            size(DEDUP_BYTES_MAX),
+            "`QUEUE_FULL`",
+        ),
+        row(
+            "AMQP consumers and `Work` streams",
+            QUEUE_CONSUMERS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`",
+        ),
         row(
             "size of a Kafka request, unless `limits.receive_bytes` is lower",
             size(KAFKA_REQUEST_BYTES_MAX),
@@ -489,7 +524,8 @@ These limits bound a broker's memory. The maximum is the sum of:
 
 With the defaults and no replicas the sum is {}. Most of that is reached only if all connections fill their
 windows at once. The metric `tidelog_memory_bytes_max` reports the sum for the effective configuration.
-If a topic allows larger batches than the default, add one such batch per fetch stream. Traffic between
+If a topic allows larger batches than the default, add one such batch per fetch stream. Queues add
+their deduplication windows, and up to 400 bytes per leased, delayed or held-back record. Traffic between
 brokers is not included, because clients have no access to the internal listener.
 
 ## Open files

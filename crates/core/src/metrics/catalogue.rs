@@ -62,6 +62,18 @@ families! {
         FETCH_STREAMS: Gauge "tidelog_fetch_streams" [], "Open fetch streams.";
         FETCHED_BYTES: Gauge "tidelog_fetched_bytes" [], "Bytes read for consumers but not sent yet. Limited by limits.fetch_bytes.";
     }
+    "Queues" {
+        QUEUE_READY: Gauge "tidelog_queue_ready_records" ["namespace", "queue", "partition"], "Records that wait for a worker. The partition's leader reports this and the next four metrics.";
+        QUEUE_LEASED: Gauge "tidelog_queue_leased_records" ["namespace", "queue", "partition"], "Records that a worker has.";
+        QUEUE_DELAYED: Gauge "tidelog_queue_delayed_records" ["namespace", "queue", "partition"], "Records that wait for their due time or a retry.";
+        QUEUE_DYING: Gauge "tidelog_queue_dying_records" ["namespace", "queue", "partition"], "Records whose dead letter is not written yet.";
+        QUEUE_OLDEST_SECONDS: Gauge "tidelog_queue_oldest_record_seconds" ["namespace", "queue", "partition"], "Age of the oldest unfinished record, by its timestamp. 0 if there is none.";
+        QUEUE_DELIVERED: Counter "tidelog_queue_delivered_records_total" [], "Records that this broker has leased to workers, including redeliveries.";
+        QUEUE_ACKED: Counter "tidelog_queue_acked_records_total" [], "Records that workers have acked on this broker's partitions.";
+        QUEUE_DEAD_LETTERED: Counter "tidelog_queue_dead_lettered_records_total" [], "Dead letters that this broker has written.";
+        QUEUE_TRIMMED: Counter "tidelog_queue_trimmed_records_total" [], "Unfinished records that retention or a trim has deleted.";
+        QUEUE_CONSUMERS: Gauge "tidelog_queue_consumers" [], "AMQP consumers and Work streams that are connected to this broker.";
+    }
     "Kafka listener" {
         KAFKA_CONNECTIONS: Gauge "tidelog_kafka_connections" [], "Open connections of Kafka clients.";
         KAFKA_REQUESTS: Counter "tidelog_kafka_requests_total" ["api"], "Kafka requests, by API. Their records and errors count in the produce and fetch metrics.";

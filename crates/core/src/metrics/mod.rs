@@ -3,7 +3,7 @@
 //! - `catalogue`: every metric, with its kind, labels and help; `docs/metrics.md` is generated from
 //!   it.
 //! - `page`: the text format.
-//! - `broker`, `partitions`, `groups`, `transactions`, `tls`, `security`, `process`: collect the values.
+//! - `broker`, `partitions`, `groups`, `transactions`, `queues`, `tls`, `security`, `process`: collect the values.
 //!
 //! Apart from those in `counters`, values are collected only when the page is scraped.
 
@@ -15,6 +15,7 @@ pub(crate) mod kafka;
 mod page;
 mod partitions;
 mod process;
+mod queues;
 #[cfg(test)]
 mod reference;
 mod security;
@@ -38,6 +39,7 @@ pub(crate) async fn page(core: &Core) -> String {
         partitions::show(&mut page, &cluster).await;
         groups::show(&mut page, core, &cluster);
         transactions::show(&mut page, core, &cluster);
+        queues::show(&mut page, core);
     }
     process::show(&mut page);
     page.text()

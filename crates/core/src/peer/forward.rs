@@ -65,6 +65,8 @@ rpcs! {
     AbortOrphanedTransactionRequest -> AbortOrphanedTransactionResponse, "TransactionService/AbortOrphanedTransaction";
     EnlistRequest -> EnlistResponse, "TransactionPeerService/Enlist";
     WriteMarkersRequest -> WriteMarkersResponse, "TransactionPeerService/WriteMarkers";
+    DispatchRequest -> DispatchResponse, "QueuePeerService/Dispatch",
+        |it| matches!(it.operation, Some(v1::dispatch_request::Operation::Lease(_)));
     ClusterHealthRequest -> ClusterHealthResponse, "AdminService/ClusterHealth";
     DescribeReplicasRequest -> DescribeReplicasResponse, "AdminService/DescribeReplicas";
     DescribePartitionRaftRequest -> DescribePartitionRaftResponse, "AdminService/DescribePartitionRaft";

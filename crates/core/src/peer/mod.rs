@@ -1,14 +1,16 @@
 //! Calls between brokers. This is the only part of the crate that uses gRPC.
 //!
 //! A broker sends a request to another broker through `forward`, over the pooled `connections`. It
-//! serves four services that only brokers call: `RaftService`, `controller`, `propagation` and
-//! `transactions`. A forwarded client request arrives at the ordinary public service on the internal listener.
+//! serves five services that only brokers call: `RaftService`, `controller`, `propagation`,
+//! `transactions` and `queues`. A forwarded client request arrives at the ordinary public service on
+//! the internal listener.
 
 mod admission;
 pub(crate) mod connections;
 pub(crate) mod controller;
 pub(crate) mod forward;
 pub(crate) mod propagation;
+mod queues;
 pub(crate) mod transactions;
 
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use std::sync::Arc;
 use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::controller_service_server::ControllerServiceServer;
 use tidelog_proto::v1::propagation_service_server::PropagationServiceServer;
+use tidelog_proto::v1::queue_peer_service_server::QueuePeerServiceServer;
 use tidelog_proto::v1::raft_service_server::{RaftServiceServer, SERVICE_NAME};
 use tidelog_proto::v1::transaction_peer_service_server::TransactionPeerServiceServer;
 use tonic::body::Body;
@@ -64,7 +67,11 @@ impl Core {
         let propagation = PropagationServiceServer::new(propagation::Propagation(Arc::clone(self)));
         let transactions =
             TransactionPeerServiceServer::new(transactions::TransactionPeer(Arc::clone(self)));
+        let queues = QueuePeerServiceServer::new(queues::QueuePeer(Arc::clone(self)))
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Routes::from(router)
+            .add_service(queues)
             .add_service(controller)
             .add_service(propagation)
             .add_service(transactions)

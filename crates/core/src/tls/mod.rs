@@ -82,11 +82,14 @@ impl Tls {
         self.listeners.iter().map(AsRef::as_ref)
     }
 
-    /// The most memory that TLS adds, in bytes. The gRPC and Kafka listeners share `clients`
+    /// The most memory that TLS adds, in bytes. The listeners for clients share `clients`
     /// connections.
     pub(crate) fn memory_bytes_max(&self, clients: u32) -> u64 {
         let shares = [
-            (&[Endpoint::Client, Endpoint::Kafka][..], clients as usize),
+            (
+                &[Endpoint::Client, Endpoint::Kafka, Endpoint::Amqp, Endpoint::Sqs][..],
+                clients as usize,
+            ),
             (&[Endpoint::Internal], limits::INTERNAL_CONNECTIONS_MAX),
             (&[Endpoint::Http], limits::HTTP_CONNECTIONS_MAX),
         ];

@@ -620,6 +620,167 @@ pub struct GroupStanding {
     #[prost(bool, tag = "5")]
     pub behind: bool,
 }
+/// DispatchRequest is an operation on a queue in one partition. Each is safe to retry.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DispatchRequest {
+    /// The queue's id.
+    #[prost(uint64, tag = "1")]
+    pub queue: u64,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The operation.
+    #[prost(oneof = "dispatch_request::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10")]
+    pub operation: ::core::option::Option<dispatch_request::Operation>,
+}
+/// Nested message and enum types in `DispatchRequest`.
+pub mod dispatch_request {
+    /// The operation.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Operation {
+        /// Leases records.
+        #[prost(message, tag = "3")]
+        Lease(super::LeaseOperation),
+        /// Settles records.
+        #[prost(message, tag = "4")]
+        Settle(super::SettleOperation),
+        /// Returns the records of this lease, whose response may have been lost.
+        #[prost(fixed64, tag = "5")]
+        Abandon(u64),
+        /// Returns the queue's progress.
+        #[prost(message, tag = "6")]
+        Inspect(super::InspectOperation),
+        /// Finishes the ready and delayed records below this offset.
+        #[prost(uint64, tag = "7")]
+        Purge(u64),
+        /// Moves the queue to an encoded OffsetSpec.
+        #[prost(bytes, tag = "8")]
+        Seek(::prost::bytes::Bytes),
+        /// Makes finished records unfinished again.
+        #[prost(message, tag = "9")]
+        Revive(super::ReviveOperation),
+        /// Appends the records whose ids are new.
+        #[prost(message, tag = "10")]
+        AppendUnique(super::AppendUniqueOperation),
+    }
+}
+/// LeaseOperation waits for records and leases them. If the lease has records already, it returns those.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaseOperation {
+    /// The id of the lease.
+    #[prost(fixed64, tag = "1")]
+    pub lease: u64,
+    /// With 0, the operation leases nothing, and returns as soon as a record could be leased.
+    #[prost(uint32, tag = "2")]
+    pub max_records: u32,
+    /// The first record may be larger.
+    #[prost(uint32, tag = "3")]
+    pub max_bytes: u32,
+    /// How long to wait for a record.
+    #[prost(uint32, tag = "4")]
+    pub wait_ms: u32,
+    /// How long the lease lasts.
+    #[prost(uint64, tag = "5")]
+    pub lease_ms: u64,
+    /// Whether the lease may have several records of one key of an ordered queue.
+    #[prost(bool, tag = "6")]
+    pub key_runs: bool,
+    /// The attached consumer that asks, or 0.
+    #[prost(fixed64, tag = "7")]
+    pub consumer: u64,
+}
+/// SettleOperation settles records.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SettleOperation {
+    /// The records.
+    #[prost(message, repeated, tag = "1")]
+    pub settlements: ::prost::alloc::vec::Vec<PeerSettlement>,
+}
+/// PeerSettlement is a Settlement whose defaults are filled in.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerSettlement {
+    /// The record's offset.
+    #[prost(uint64, tag = "1")]
+    pub offset: u64,
+    /// Its lease.
+    #[prost(fixed64, tag = "2")]
+    pub lease: u64,
+    /// A SettleAction, or 0 to return a record that reached no worker.
+    #[prost(int32, tag = "3")]
+    pub action: i32,
+    /// The delay or lease time.
+    #[prost(uint64, optional, tag = "4")]
+    pub time_ms: ::core::option::Option<u64>,
+    /// The worker's error.
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
+}
+/// InspectOperation returns a queue's progress, after it has updated the queue's consumers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InspectOperation {
+    /// A consumer that attaches or is still attached, or 0.
+    #[prost(fixed64, tag = "1")]
+    pub attach: u64,
+    /// Whether that consumer excludes all others.
+    #[prost(bool, tag = "2")]
+    pub exclusive: bool,
+    /// A consumer that leaves, or 0.
+    #[prost(fixed64, tag = "3")]
+    pub detach: u64,
+    /// Whether this counts as a use of a queue that expires when it is unused.
+    #[prost(bool, tag = "4")]
+    pub touch: bool,
+}
+/// ReviveOperation makes finished records unfinished again.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReviveOperation {
+    /// Their offsets.
+    #[prost(uint64, repeated, tag = "1")]
+    pub offsets: ::prost::alloc::vec::Vec<u64>,
+}
+/// AppendUniqueOperation appends records through the deduplication window.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendUniqueOperation {
+    /// Encoded Record messages, each with an id.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// DispatchResponse has the fields that belong to the operation.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DispatchResponse {
+    /// For a lease.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<LeasedRecord>,
+    /// A SettleOutcome per settlement, the offset of each appended record, 1 for each record that is revived
+    /// and 0 for the others, the number of purged records, or the number of records that can be leased.
+    #[prost(uint64, repeated, tag = "2")]
+    pub results: ::prost::alloc::vec::Vec<u64>,
+    /// For an inspection, an encoded QueuePartition.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub progress: ::prost::bytes::Bytes,
+    /// For an inspection, the partition's high watermark.
+    #[prost(uint64, tag = "4")]
+    pub end: u64,
+}
+/// LeasedRecord is a record under a lease.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeasedRecord {
+    /// Its offset.
+    #[prost(uint64, tag = "1")]
+    pub offset: u64,
+    /// An encoded Record.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub record: ::prost::bytes::Bytes,
+    /// As in QueueDelivery.
+    #[prost(uint32, tag = "3")]
+    pub delivery_count: u32,
+    /// As in QueueDelivery.
+    #[prost(uint32, tag = "4")]
+    pub failures: u32,
+    /// As in QueueDelivery.
+    #[prost(int64, tag = "5")]
+    pub first_delivery_time_ms: i64,
+}
 /// Generated client implementations.
 pub mod raft_service_client {
     #![allow(
@@ -2197,6 +2358,298 @@ pub mod transaction_peer_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.TransactionPeerService";
     impl<T> tonic::server::NamedService for TransactionPeerServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod queue_peer_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// QueuePeerService lets the broker that has a queue's client reach the leader of a partition.
+    #[derive(Debug, Clone)]
+    pub struct QueuePeerServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> QueuePeerServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> QueuePeerServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            QueuePeerServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Dispatch runs one operation on one queue. It fails with NOT_LEADER_OR_FOLLOWER on other brokers.
+        pub async fn dispatch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DispatchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DispatchResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueuePeerService/Dispatch",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueuePeerService", "Dispatch"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod queue_peer_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with QueuePeerServiceServer.
+    #[async_trait]
+    pub trait QueuePeerService: std::marker::Send + std::marker::Sync + 'static {
+        /// Dispatch runs one operation on one queue. It fails with NOT_LEADER_OR_FOLLOWER on other brokers.
+        async fn dispatch(
+            &self,
+            request: tonic::Request<super::DispatchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DispatchResponse>,
+            tonic::Status,
+        >;
+    }
+    /// QueuePeerService lets the broker that has a queue's client reach the leader of a partition.
+    #[derive(Debug)]
+    pub struct QueuePeerServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> QueuePeerServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for QueuePeerServiceServer<T>
+    where
+        T: QueuePeerService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.QueuePeerService/Dispatch" => {
+                    #[allow(non_camel_case_types)]
+                    struct DispatchSvc<T: QueuePeerService>(pub Arc<T>);
+                    impl<
+                        T: QueuePeerService,
+                    > tonic::server::UnaryService<super::DispatchRequest>
+                    for DispatchSvc<T> {
+                        type Response = super::DispatchResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DispatchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueuePeerService>::dispatch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DispatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for QueuePeerServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.QueuePeerService";
+    impl<T> tonic::server::NamedService for QueuePeerServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

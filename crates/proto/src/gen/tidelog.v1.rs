@@ -7313,6 +7313,1524 @@ pub mod metadata_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// QueueName names a queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueName {
+    /// 1 to 255 bytes.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Empty, except for "vhost:NAME" of an AMQP virtual host, and "share:GROUP" of a Kafka share group.
+    #[prost(string, tag = "2")]
+    pub namespace: ::prost::alloc::string::String,
+}
+/// QueueSettings are the rules of a queue. In a request, an absent field takes its default.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueSettings {
+    /// How long a lease from Receive lasts. The default is 30,000, and the maximum is 12 hours.
+    #[prost(uint64, optional, tag = "1")]
+    pub lease_ms: ::core::option::Option<u64>,
+    /// A record is dead-lettered after this many failed deliveries. 0 means never. The default is 5.
+    #[prost(uint64, optional, tag = "2")]
+    pub delivery_limit: ::core::option::Option<u64>,
+    /// The delay after the first failure, which doubles with each further one. The default is 1,000.
+    #[prost(uint64, optional, tag = "3")]
+    pub backoff_min_ms: ::core::option::Option<u64>,
+    /// The longest such delay. The default is 60,000.
+    #[prost(uint64, optional, tag = "4")]
+    pub backoff_max_ms: ::core::option::Option<u64>,
+    /// Whether a record is delivered only after all earlier records of its key are finished.
+    #[prost(bool, tag = "5")]
+    pub ordered: bool,
+    /// A record that has been ready for this long is dead-lettered. By default, records don't expire.
+    #[prost(uint64, optional, tag = "6")]
+    pub ttl_ms: ::core::option::Option<u64>,
+    /// The queue that gets the dead letters, which is created if it is missing. Empty discards them. The
+    /// default is the queue's name followed by ".dlq".
+    #[prost(string, optional, tag = "7")]
+    pub dead_letter_queue: ::core::option::Option<::prost::alloc::string::String>,
+    /// How long Send recognizes a repeated tidelog-id header. At most one hour. By default, it doesn't.
+    #[prost(uint64, optional, tag = "8")]
+    pub dedup_window_ms: ::core::option::Option<u64>,
+}
+/// QueueSummary is the definition of a queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueSummary {
+    /// The name.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// The topic that holds the records.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// The group that ACLs must name to let a client work on the queue.
+    #[prost(string, tag = "3")]
+    pub group_id: ::prost::alloc::string::String,
+    /// The number of partitions.
+    #[prost(uint32, tag = "4")]
+    pub partitions: u32,
+    /// Whether the topic was created for the queue. Retention then keeps unfinished records.
+    #[prost(bool, tag = "5")]
+    pub owns_topic: bool,
+    /// The settings.
+    #[prost(message, optional, tag = "6")]
+    pub settings: ::core::option::Option<QueueSettings>,
+}
+/// CreateQueueRequest describes a new queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateQueueRequest {
+    /// The name, which must also be a valid topic name of at most 240 bytes.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The topic. Empty means the queue's name.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// For a new topic. 0 means 1.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    /// For a new topic. 0 means the default.
+    #[prost(uint32, tag = "4")]
+    pub replication_factor: u32,
+    /// Where the queue starts in an existing topic: a bound or a time. The default is the earliest record.
+    #[prost(message, optional, tag = "5")]
+    pub start: ::core::option::Option<OffsetSpec>,
+    /// The settings.
+    #[prost(message, optional, tag = "6")]
+    pub settings: ::core::option::Option<QueueSettings>,
+}
+/// CreateQueueResponse describes the queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateQueueResponse {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub summary: ::core::option::Option<QueueSummary>,
+}
+/// ListQueuesRequest asks for a page of queues, sorted by namespace and name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListQueuesRequest {
+    /// The last queue of the previous page. Absent for the first page.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<QueueName>,
+}
+/// ListQueuesResponse is one page. An empty page is the last.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListQueuesResponse {
+    /// At most 1,000.
+    #[prost(message, repeated, tag = "1")]
+    pub queues: ::prost::alloc::vec::Vec<QueueSummary>,
+}
+/// DescribeQueueRequest names a queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeQueueRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+}
+/// DescribeQueueResponse describes a queue.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeQueueResponse {
+    /// The definition.
+    #[prost(message, optional, tag = "1")]
+    pub summary: ::core::option::Option<QueueSummary>,
+    /// One per partition, in order.
+    #[prost(message, repeated, tag = "2")]
+    pub partitions: ::prost::alloc::vec::Vec<QueuePartition>,
+}
+/// QueuePartition is the progress of a queue in one partition.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueuePartition {
+    /// Records that wait for a worker. For those that the queue has not read yet, this counts offsets, so
+    /// it includes delayed records, transaction markers and compacted records.
+    #[prost(uint64, tag = "1")]
+    pub ready: u64,
+    /// Records that a worker has.
+    #[prost(uint64, tag = "2")]
+    pub leased: u64,
+    /// Records that wait for their due time or a retry.
+    #[prost(uint64, tag = "3")]
+    pub delayed: u64,
+    /// Records whose dead letter is not written yet.
+    #[prost(uint64, tag = "4")]
+    pub dying: u64,
+    /// All records below this offset are finished.
+    #[prost(int64, tag = "5")]
+    pub start_offset: i64,
+    /// The timestamp of the oldest unfinished record, if there is one.
+    #[prost(int64, optional, tag = "6")]
+    pub oldest_time_ms: ::core::option::Option<i64>,
+    /// Why the last dead letter could not be written. Empty if it could.
+    #[prost(string, tag = "7")]
+    pub dead_letter_error: ::prost::alloc::string::String,
+    /// In partition 0, the number of Work streams and AMQP consumers.
+    #[prost(uint32, tag = "8")]
+    pub consumers: u32,
+}
+/// DeleteQueueRequest names a queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteQueueRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+}
+/// DeleteQueueResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteQueueResponse {}
+/// PurgeQueueRequest names a queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeQueueRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+}
+/// PurgeQueueResponse counts the records.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeQueueResponse {
+    /// The number of records that were finished.
+    #[prost(uint64, tag = "1")]
+    pub purged: u64,
+}
+/// SeekQueueRequest moves a queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SeekQueueRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// The first unfinished record.
+    #[prost(message, optional, tag = "2")]
+    pub to: ::core::option::Option<OffsetSpec>,
+    /// The partition. Absent means all, which an explicit offset allows only if there is just one.
+    #[prost(uint32, optional, tag = "3")]
+    pub partition: ::core::option::Option<u32>,
+}
+/// SeekQueueResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SeekQueueResponse {}
+/// RedriveQueueRequest names the queue whose dead letters are to be delivered again.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedriveQueueRequest {
+    /// The queue that the records came from.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// The most records to move. 0 means 1,000, which is also the maximum.
+    #[prost(uint32, tag = "2")]
+    pub max_records: u32,
+    /// Moves only records that were dead-lettered at or before this time, so that a loop ends although
+    /// workers reject the records again. Absent means now. Pass the value of the first response.
+    #[prost(int64, optional, tag = "3")]
+    pub until_time_ms: ::core::option::Option<i64>,
+}
+/// RedriveQueueResponse counts the records.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedriveQueueResponse {
+    /// The number of records that were moved.
+    #[prost(uint32, tag = "1")]
+    pub moved: u32,
+    /// The time limit that was applied.
+    #[prost(int64, tag = "2")]
+    pub until_time_ms: i64,
+}
+/// SendRequest writes records. Records with the same key go to the same partition, in order.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SendRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// At most 1,000. These headers take decimal text: tidelog-deliver-at delays a record until a time in
+    /// milliseconds, up to 30 days ahead, and tidelog-ttl-ms expires it.
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<Record>,
+}
+/// SendResponse has one result per record, in request order.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SendResponse {
+    /// One per record.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<SendResult>,
+}
+/// SendResult tells where a record is, or why it was not written.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SendResult {
+    /// The partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The offset. For a repeated id, it is that of the first record with the id.
+    #[prost(int64, tag = "2")]
+    pub offset: i64,
+    /// Set if the write failed. QUEUE_FULL means that the queue is at a limit.
+    #[prost(message, optional, tag = "3")]
+    pub error: ::core::option::Option<Error>,
+}
+/// ReceiveRequest asks for records.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReceiveRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// 0 means 1. At most 1,000.
+    #[prost(uint32, tag = "2")]
+    pub max_records: u32,
+    /// How long to wait for a record. At most 60,000.
+    #[prost(uint32, tag = "3")]
+    pub max_wait_ms: u32,
+    /// How long the leases last. 0 means the queue's setting.
+    #[prost(uint32, tag = "4")]
+    pub lease_ms: u32,
+}
+/// ReceiveResponse holds the leased records. It is empty if the wait has ended.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReceiveResponse {
+    /// The records, all from one partition.
+    #[prost(message, repeated, tag = "1")]
+    pub deliveries: ::prost::alloc::vec::Vec<QueueDelivery>,
+}
+/// QueueDelivery is a leased record.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueDelivery {
+    /// Identifies the record and its lease.
+    #[prost(message, optional, tag = "1")]
+    pub receipt: ::core::option::Option<Receipt>,
+    /// The record.
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<Record>,
+    /// How often the record has been delivered, including this time.
+    #[prost(uint32, tag = "3")]
+    pub delivery_count: u32,
+    /// How many of the earlier deliveries count against the delivery limit.
+    #[prost(uint32, tag = "4")]
+    pub failures: u32,
+    /// When it was first delivered.
+    #[prost(int64, tag = "5")]
+    pub first_delivery_time_ms: i64,
+}
+/// Receipt identifies a record and its lease.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Receipt {
+    /// The record's partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The record's offset.
+    #[prost(int64, tag = "2")]
+    pub offset: i64,
+    /// The lease.
+    #[prost(fixed64, tag = "3")]
+    pub lease_id: u64,
+}
+/// Settlement is an action on one record.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Settlement {
+    /// From the delivery.
+    #[prost(message, optional, tag = "1")]
+    pub receipt: ::core::option::Option<Receipt>,
+    /// The action.
+    #[prost(enumeration = "SettleAction", tag = "2")]
+    pub action: i32,
+    /// The delay or lease time.
+    #[prost(uint64, optional, tag = "3")]
+    pub time_ms: ::core::option::Option<u64>,
+    /// Why the record failed, for its dead letter. It is truncated to 1,000 bytes.
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+}
+/// SettleRequest settles records.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SettleRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// At most 1,000.
+    #[prost(message, repeated, tag = "2")]
+    pub settlements: ::prost::alloc::vec::Vec<Settlement>,
+}
+/// SettleResponse has one outcome per settlement, in request order.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettleResponse {
+    /// One per settlement.
+    #[prost(enumeration = "SettleOutcome", repeated, tag = "1")]
+    pub outcomes: ::prost::alloc::vec::Vec<i32>,
+}
+/// WorkRequest is a message from a worker.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WorkRequest {
+    /// In the first request only.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// The most records that the worker has unsettled. Required in the first request, and at most 10,000.
+    /// 0 pauses the deliveries.
+    #[prost(uint32, optional, tag = "2")]
+    pub credit: ::core::option::Option<u32>,
+    /// At most 1,000. Close the request stream and wait for the end of the responses to be sure that all
+    /// of them have been applied.
+    #[prost(message, repeated, tag = "3")]
+    pub settlements: ::prost::alloc::vec::Vec<Settlement>,
+}
+/// WorkResponse is a message to a worker. The first one is empty, and confirms that the stream is open.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WorkResponse {
+    /// New records.
+    #[prost(message, repeated, tag = "1")]
+    pub deliveries: ::prost::alloc::vec::Vec<QueueDelivery>,
+}
+/// SettleAction is what a worker does with a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SettleAction {
+    /// Rejected with INVALID_REQUEST.
+    Unspecified = 0,
+    /// Finishes the record. Unless the queue is ordered, this works until the record is leased again.
+    Ack = 1,
+    /// Counts a failure, and delivers the record again after `time_ms` or the queue's backoff.
+    Retry = 2,
+    /// Delivers the record again after `time_ms`, without counting a failure.
+    Release = 3,
+    /// Dead-letters the record.
+    Reject = 4,
+    /// Makes the lease end after `time_ms`, or after the queue's lease time.
+    Renew = 5,
+}
+impl SettleAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SETTLE_ACTION_UNSPECIFIED",
+            Self::Ack => "SETTLE_ACTION_ACK",
+            Self::Retry => "SETTLE_ACTION_RETRY",
+            Self::Release => "SETTLE_ACTION_RELEASE",
+            Self::Reject => "SETTLE_ACTION_REJECT",
+            Self::Renew => "SETTLE_ACTION_RENEW",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SETTLE_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "SETTLE_ACTION_ACK" => Some(Self::Ack),
+            "SETTLE_ACTION_RETRY" => Some(Self::Retry),
+            "SETTLE_ACTION_RELEASE" => Some(Self::Release),
+            "SETTLE_ACTION_REJECT" => Some(Self::Reject),
+            "SETTLE_ACTION_RENEW" => Some(Self::Renew),
+            _ => None,
+        }
+    }
+}
+/// SettleOutcome is the result of a Settlement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SettleOutcome {
+    /// Never sent by this version.
+    Unspecified = 0,
+    /// The action is on disk at a quorum.
+    Applied = 1,
+    /// The record was already finished, perhaps by an earlier attempt of the same call.
+    Finished = 2,
+    /// The lease has ended. Another worker may have the record.
+    LeaseLost = 3,
+}
+impl SettleOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SETTLE_OUTCOME_UNSPECIFIED",
+            Self::Applied => "SETTLE_OUTCOME_APPLIED",
+            Self::Finished => "SETTLE_OUTCOME_FINISHED",
+            Self::LeaseLost => "SETTLE_OUTCOME_LEASE_LOST",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SETTLE_OUTCOME_UNSPECIFIED" => Some(Self::Unspecified),
+            "SETTLE_OUTCOME_APPLIED" => Some(Self::Applied),
+            "SETTLE_OUTCOME_FINISHED" => Some(Self::Finished),
+            "SETTLE_OUTCOME_LEASE_LOST" => Some(Self::LeaseLost),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod queue_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// QueueService manages queues, and sends and receives their records. Any broker accepts its calls, and
+    /// hides a failover of the queue's partitions. The cluster must be at feature level 12.
+    ///
+    /// Besides the common errors of LogService, every call can fail with:
+    /// RESOURCE_NOT_FOUND  the queue does not exist
+    /// QUEUE_LOCKED        an AMQP connection has exclusive use of the queue
+    #[derive(Debug, Clone)]
+    pub struct QueueServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> QueueServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> QueueServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            QueueServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// CreateQueue creates a queue, and its topic unless that exists. It succeeds if the queue exists
+        /// with the same topic and settings, and fails with DUPLICATE_RESOURCE if they differ.
+        pub async fn create_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/CreateQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "CreateQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ListQueues lists one page of the queues that the caller may describe.
+        pub async fn list_queues(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListQueuesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListQueuesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/ListQueues",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "ListQueues"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// DescribeQueue returns a queue's settings, and its counts in each partition.
+        pub async fn describe_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/DescribeQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "DescribeQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// DeleteQueue deletes a queue. If the topic was created for the queue and has no other queue, it is
+        /// deleted too, with all its records.
+        pub async fn delete_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/DeleteQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "DeleteQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// PurgeQueue finishes all ready and delayed records. They stay in the topic.
+        pub async fn purge_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/PurgeQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "PurgeQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// SeekQueue makes exactly the records from a position on unfinished, and ends all leases.
+        pub async fn seek_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SeekQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SeekQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/SeekQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "SeekQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// RedriveQueue moves records from a queue's dead-letter queue back to it. Call it until it moves
+        /// none.
+        pub async fn redrive_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RedriveQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RedriveQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/RedriveQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "RedriveQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Send writes records to a queue. A retry can write them twice, unless they have the header
+        /// tidelog-id and the queue has a deduplication window.
+        pub async fn send(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SendRequest>,
+        ) -> std::result::Result<tonic::Response<super::SendResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/Send",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "Send"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Receive leases records. The caller must settle or renew each one before its lease ends.
+        pub async fn receive(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReceiveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReceiveResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/Receive",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "Receive"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Settle acks, retries, releases, rejects or renews leased records. A retry is safe.
+        pub async fn settle(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SettleRequest>,
+        ) -> std::result::Result<tonic::Response<super::SettleResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/Settle",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "Settle"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Work streams records to a worker. The broker renews their leases while the stream is open, for up
+        /// to 12 hours. When it ends, each record that is not settled counts as failed and is delivered again.
+        pub async fn work(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::WorkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WorkResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueService/Work",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueService", "Work"));
+            self.inner.streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod queue_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with QueueServiceServer.
+    #[async_trait]
+    pub trait QueueService: std::marker::Send + std::marker::Sync + 'static {
+        /// CreateQueue creates a queue, and its topic unless that exists. It succeeds if the queue exists
+        /// with the same topic and settings, and fails with DUPLICATE_RESOURCE if they differ.
+        async fn create_queue(
+            &self,
+            request: tonic::Request<super::CreateQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateQueueResponse>,
+            tonic::Status,
+        >;
+        /// ListQueues lists one page of the queues that the caller may describe.
+        async fn list_queues(
+            &self,
+            request: tonic::Request<super::ListQueuesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListQueuesResponse>,
+            tonic::Status,
+        >;
+        /// DescribeQueue returns a queue's settings, and its counts in each partition.
+        async fn describe_queue(
+            &self,
+            request: tonic::Request<super::DescribeQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeQueueResponse>,
+            tonic::Status,
+        >;
+        /// DeleteQueue deletes a queue. If the topic was created for the queue and has no other queue, it is
+        /// deleted too, with all its records.
+        async fn delete_queue(
+            &self,
+            request: tonic::Request<super::DeleteQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteQueueResponse>,
+            tonic::Status,
+        >;
+        /// PurgeQueue finishes all ready and delayed records. They stay in the topic.
+        async fn purge_queue(
+            &self,
+            request: tonic::Request<super::PurgeQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeQueueResponse>,
+            tonic::Status,
+        >;
+        /// SeekQueue makes exactly the records from a position on unfinished, and ends all leases.
+        async fn seek_queue(
+            &self,
+            request: tonic::Request<super::SeekQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SeekQueueResponse>,
+            tonic::Status,
+        >;
+        /// RedriveQueue moves records from a queue's dead-letter queue back to it. Call it until it moves
+        /// none.
+        async fn redrive_queue(
+            &self,
+            request: tonic::Request<super::RedriveQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RedriveQueueResponse>,
+            tonic::Status,
+        >;
+        /// Send writes records to a queue. A retry can write them twice, unless they have the header
+        /// tidelog-id and the queue has a deduplication window.
+        async fn send(
+            &self,
+            request: tonic::Request<super::SendRequest>,
+        ) -> std::result::Result<tonic::Response<super::SendResponse>, tonic::Status>;
+        /// Receive leases records. The caller must settle or renew each one before its lease ends.
+        async fn receive(
+            &self,
+            request: tonic::Request<super::ReceiveRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReceiveResponse>, tonic::Status>;
+        /// Settle acks, retries, releases, rejects or renews leased records. A retry is safe.
+        async fn settle(
+            &self,
+            request: tonic::Request<super::SettleRequest>,
+        ) -> std::result::Result<tonic::Response<super::SettleResponse>, tonic::Status>;
+        /// Server streaming response type for the Work method.
+        type WorkStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WorkResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Work streams records to a worker. The broker renews their leases while the stream is open, for up
+        /// to 12 hours. When it ends, each record that is not settled counts as failed and is delivered again.
+        async fn work(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::WorkRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::WorkStream>, tonic::Status>;
+    }
+    /// QueueService manages queues, and sends and receives their records. Any broker accepts its calls, and
+    /// hides a failover of the queue's partitions. The cluster must be at feature level 12.
+    ///
+    /// Besides the common errors of LogService, every call can fail with:
+    /// RESOURCE_NOT_FOUND  the queue does not exist
+    /// QUEUE_LOCKED        an AMQP connection has exclusive use of the queue
+    #[derive(Debug)]
+    pub struct QueueServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> QueueServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for QueueServiceServer<T>
+    where
+        T: QueueService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.QueueService/CreateQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateQueueSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::UnaryService<super::CreateQueueRequest>
+                    for CreateQueueSvc<T> {
+                        type Response = super::CreateQueueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::create_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/ListQueues" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListQueuesSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::UnaryService<super::ListQueuesRequest>
+                    for ListQueuesSvc<T> {
+                        type Response = super::ListQueuesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListQueuesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::list_queues(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListQueuesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/DescribeQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeQueueSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::UnaryService<super::DescribeQueueRequest>
+                    for DescribeQueueSvc<T> {
+                        type Response = super::DescribeQueueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::describe_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/DeleteQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteQueueSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::UnaryService<super::DeleteQueueRequest>
+                    for DeleteQueueSvc<T> {
+                        type Response = super::DeleteQueueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::delete_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/PurgeQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct PurgeQueueSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::UnaryService<super::PurgeQueueRequest>
+                    for PurgeQueueSvc<T> {
+                        type Response = super::PurgeQueueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PurgeQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::purge_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PurgeQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/SeekQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct SeekQueueSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::UnaryService<super::SeekQueueRequest>
+                    for SeekQueueSvc<T> {
+                        type Response = super::SeekQueueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SeekQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::seek_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SeekQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/RedriveQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct RedriveQueueSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::UnaryService<super::RedriveQueueRequest>
+                    for RedriveQueueSvc<T> {
+                        type Response = super::RedriveQueueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RedriveQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::redrive_queue(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RedriveQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/Send" => {
+                    #[allow(non_camel_case_types)]
+                    struct SendSvc<T: QueueService>(pub Arc<T>);
+                    impl<T: QueueService> tonic::server::UnaryService<super::SendRequest>
+                    for SendSvc<T> {
+                        type Response = super::SendResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SendRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::send(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SendSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/Receive" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReceiveSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::UnaryService<super::ReceiveRequest>
+                    for ReceiveSvc<T> {
+                        type Response = super::ReceiveResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReceiveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::receive(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReceiveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/Settle" => {
+                    #[allow(non_camel_case_types)]
+                    struct SettleSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::UnaryService<super::SettleRequest>
+                    for SettleSvc<T> {
+                        type Response = super::SettleResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SettleRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::settle(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SettleSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueService/Work" => {
+                    #[allow(non_camel_case_types)]
+                    struct WorkSvc<T: QueueService>(pub Arc<T>);
+                    impl<
+                        T: QueueService,
+                    > tonic::server::StreamingService<super::WorkRequest>
+                    for WorkSvc<T> {
+                        type Response = super::WorkResponse;
+                        type ResponseStream = T::WorkStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::WorkRequest>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueService>::work(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WorkSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for QueueServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.QueueService";
+    impl<T> tonic::server::NamedService for QueueServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// WhoAmIRequest asks for the caller's identity.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WhoAmIRequest {}

@@ -86,7 +86,7 @@ impl Node {
         }
         let (progress, applied) = watch::channel(Progress::default());
         let machine = Box::new(PartitionMachine::new(progress));
-        let transactions = machine.transactions();
+        let (transactions, has_queues) = (machine.transactions(), machine.has_queues());
         let log_config = self.log_config(config.segment_bytes);
         let voters = voters.iter().copied().collect();
         let replica =
@@ -119,6 +119,7 @@ impl Node {
             watermarks: track_watermarks(&replica.log, applied.clone()),
             progress: applied,
             transactions,
+            has_queues,
             replica,
             appends,
             controls,

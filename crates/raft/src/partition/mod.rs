@@ -4,6 +4,7 @@
 //! entries. Reads go directly to the log and stop at the high watermark. Retention is decided by
 //! the leader and replicated as a trim command, so all replicas agree on the log start offset.
 
+mod queues;
 pub(crate) mod read;
 mod retention;
 pub(crate) mod sequencing;
@@ -14,6 +15,7 @@ pub(crate) mod watermarks;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
@@ -56,6 +58,7 @@ pub struct Partition {
     pub(crate) watermarks: watch::Receiver<Watermarks>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) transactions: watch::Receiver<Arc<Transactions>>,
+    pub(crate) has_queues: Arc<AtomicBool>,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) config: Arc<Mutex<PartitionConfig>>,
     /// The wall-clock time of the last retention check. `None` if this replica was not the leader,
@@ -185,8 +188,12 @@ impl Partition {
     /// # Errors
     /// See [`ProposeError`].
     pub(crate) async fn command(&self, command: Command) -> Result<(), ProposeError> {
+        self.replicate(command.encode()).await
+    }
+
+    async fn replicate(&self, command: Vec<u8>) -> Result<(), ProposeError> {
         let (reply, outcome) = oneshot::channel();
-        let control = ControlRequest::Command { command, reply };
+        let control = ControlRequest::Command { command: command.into(), reply };
         self.controls.send(control).await.map_err(|_| ProposeError::NotLeader { hint: None })?;
         outcome.await.unwrap_or(Err(ProposeError::Unknown))
     }

@@ -1,11 +1,12 @@
 //! Adapts the partition, metadata and coordinator state machines to the applier.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 
 use openraft::EntryPayload;
 use smallvec::SmallVec;
-use tidelog_state::{group, metadata, partition, transaction};
+use tidelog_state::{group, metadata, partition, queue, transaction};
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogPosition, Offset, Term};
 use tokio::sync::watch;
@@ -41,11 +42,17 @@ pub(crate) struct PartitionMachine {
     state: partition::Machine,
     progress: watch::Sender<Progress>,
     transactions: watch::Sender<Arc<partition::Transactions>>,
+    has_queues: Arc<AtomicBool>,
 }
 
 impl PartitionMachine {
     pub(crate) fn new(progress: watch::Sender<Progress>) -> Self {
-        Self { state: partition::Machine::new(), progress, transactions: watch::Sender::default() }
+        let (transactions, has_queues) = Default::default();
+        Self { state: partition::Machine::new(), progress, transactions, has_queues }
+    }
+
+    pub(crate) fn has_queues(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.has_queues)
     }
 
     pub(crate) fn transactions(&self) -> watch::Receiver<Arc<partition::Transactions>> {
@@ -63,6 +70,14 @@ impl Machine for PartitionMachine {
         let event = match &entry.payload {
             EntryPayload::Blank => partition::Event::Blank,
             EntryPayload::Membership(_) => partition::Event::Membership,
+            EntryPayload::Normal(Proposal::Command { append_time, body })
+                if queue::Command::is_encoded_in(body) =>
+            {
+                let command = queue::Command::decode(body).map_err(io::Error::other)?;
+                let outcome =
+                    self.state.apply_queue_command(entry.position(), &command, *append_time);
+                return Ok(Outcome::Partition(outcome));
+            }
             EntryPayload::Normal(Proposal::Command { append_time, body }) => {
                 partition::Event::Command {
                     append_time: *append_time,
@@ -103,6 +118,7 @@ impl Machine for PartitionMachine {
         if !Arc::ptr_eq(&self.transactions.borrow(), self.state.transactions()) {
             self.transactions.send_replace(Arc::clone(self.state.transactions()));
         }
+        self.has_queues.store(!self.state.queues().all().is_empty(), Ordering::Relaxed);
         let progress = Progress {
             applied: self.state.applied(),
             high_watermark: self.state.high_watermark(),

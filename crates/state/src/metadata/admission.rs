@@ -7,7 +7,7 @@
 //! Because the check happens before the proposal, two concurrent requests can each pass it and
 //! together violate a rule. The rules only catch users' mistakes: no invariant may depend on them.
 
-use tidelog_types::FeatureLevel;
+use tidelog_types::{ErrorCode, FeatureLevel, TopicId};
 
 use super::config::resolve;
 use super::config_key::truncate;
@@ -26,8 +26,15 @@ impl Machine {
     /// # Errors
     /// `INVALID_CONFIG` if `min.compaction.lag.ms` would exceed `max.compaction.lag.ms`, in a topic
     /// or in the cluster's defaults. `UNSUPPORTED` if a config needs the feature level `kafka`.
+    /// `INVALID_PARTITIONS` for new partitions under an ordered queue.
     pub fn admit(&self, command: &Command) -> Result<(), Rejection> {
         match command {
+            Command::AddPartitions { topic, .. }
+            | Command::CreateAssigned {
+                topic,
+                target: AssignmentTarget::ExistingTopic { .. },
+                ..
+            } => self.admit_new_partitions(*topic),
             Command::CreateTopic { configs, .. }
             | Command::CreateAssigned {
                 target: AssignmentTarget::NewTopic { configs, .. }, ..
@@ -44,6 +51,18 @@ impl Machine {
             }
             _ => Ok(()),
         }
+    }
+
+    /// New partitions move keys, so a key's later records could overtake its earlier ones.
+    fn admit_new_partitions(&self, topic: TopicId) -> Result<(), Rejection> {
+        let Some(queue) = self.queues.on_topic(topic).find(|queue| queue.settings.ordered) else {
+            return Ok(());
+        };
+        let message = format!(
+            "cannot add partitions: the ordered queue {} would deliver some keys out of order",
+            queue.name
+        );
+        Err(Rejection::new(ErrorCode::InvalidPartitions, message))
     }
 
     fn admit_topic_configs<'a>(

@@ -5,7 +5,7 @@
 
 use tidelog_types::{BrokerId, FeatureLevel, LogPosition, NodeId, RaftGroupId, Term, TopicId};
 
-use super::{BrokerSpec, ClusterId, SecurityChange};
+use super::{BrokerSpec, ClusterId, QueueChange, SecurityChange};
 
 /// A command to the metadata Raft group. Every command is safe to propose again if its response was
 /// lost.
@@ -155,6 +155,11 @@ pub enum Command {
     ChangeSecurity {
         /// The changes, which are applied in order.
         changes: Vec<SecurityChange>,
+    },
+    /// Changes a queue or an exchange. Needs [`FeatureLevel::QUEUES`].
+    ChangeQueues {
+        /// The change.
+        change: QueueChange,
     },
 }
 

@@ -10,6 +10,7 @@
 //!   16 finalize upgrade   17 form cluster at a level above the first: cluster, level, brokers
 //!   18 join broker      19 create assigned (target 0: new topic, 1: existing topic)
 //!   20 change security (see `security/encoding.rs`)
+//!   21 change queues (see `queues/encoding.rs`)
 //! ```
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
@@ -21,7 +22,7 @@ use tidelog_types::{
 use super::security::{read_change, write_change};
 use super::{
     Address, AssignmentTarget, BrokerSpec, ClusterId, Command, ConfigChange, ConfigScope,
-    LeaderReport, MembersReport, PartitionMove, Software,
+    LeaderReport, MembersReport, PartitionMove, QueueChange, Software,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
@@ -144,6 +145,7 @@ fn write_command(writer: &mut Writer, command: &Command) {
             write_broker_ids(writer, unreachable);
         }
         Command::ChangeSecurity { changes } => writer.tag(20).list(changes.iter(), write_change),
+        Command::ChangeQueues { change } => change.write(writer.tag(21)),
     }
 }
 
@@ -215,6 +217,7 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
             unreachable: read_broker_ids(reader)?,
         },
         20 => Command::ChangeSecurity { changes: reader.list(read_change)? },
+        21 => Command::ChangeQueues { change: QueueChange::read(reader)? },
         _ => return Err(reader.malformed()),
     })
 }

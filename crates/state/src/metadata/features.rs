@@ -46,6 +46,7 @@ impl Machine {
             Command::ChangeSecurity { .. } => {
                 self.require(FeatureLevel::SECURITY, "changing users, tokens, ACLs or quotas")
             }
+            Command::ChangeQueues { .. } => self.require(FeatureLevel::QUEUES, "a queue"),
             _ => Ok(()),
         }
     }

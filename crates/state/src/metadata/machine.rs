@@ -13,8 +13,8 @@ use super::config_overrides::Catalog;
 use super::{
     AssignmentTarget, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry,
     ConfigOverrides, ConfigScope, Leader, LeaderReport, Outcome, Partition, PartitionState,
-    Rejection, Reply, ScopedConfig, SecurityTables, TimestampPolicy, Topic, TopicConfig,
-    TopicState,
+    QueueTables, Rejection, Reply, ScopedConfig, SecurityTables, TimestampPolicy, Topic,
+    TopicConfig, TopicState,
 };
 use crate::DecodeError;
 
@@ -55,6 +55,7 @@ pub struct Machine {
     pub(super) configs: ConfigOverrides,
     pub(super) producer_id_next: i64,
     pub(super) security: Arc<SecurityTables>,
+    pub(super) queues: Arc<QueueTables>,
 }
 
 impl Machine {
@@ -335,6 +336,7 @@ impl Machine {
                 self.security = Arc::new(self.security.changed(changes, append_time)?);
                 Ok(Outcome::ConfigsSet)
             }
+            Command::ChangeQueues { change } => self.change_queues(change, append_time, changes),
             Command::CreateAssigned { topic, target, assignments, unreachable } => match target {
                 AssignmentTarget::NewTopic { name, configs } => {
                     let new = (*topic, name.as_str(), append_time);

@@ -64,6 +64,7 @@ mod moves;
 mod outcome;
 mod placement;
 mod plan;
+mod queues;
 mod registry;
 mod security;
 mod snapshot;
@@ -91,6 +92,10 @@ pub use placement::place;
 pub use plan::{
     Load, Plan, PlanInputs, RebuildForecast, change_replication_factor, evacuate, forecast_rebuild,
     rebalance, widen,
+};
+pub use queues::{
+    BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, ExchangeKind, HeaderMatch,
+    NewQueueTopic, QUEUES_MAX, QueueChange, QueueTables, RoutedHeader,
 };
 pub use security::{
     ACLS_MAX, AclTable, QUOTAS_MAX, Requester, SCRAM_ITERATIONS, SecurityChange, SecurityTables,

@@ -1,7 +1,7 @@
 //! The snapshot format of the metadata.
 //!
 //! ```text
-//! version u8 = 3 to 7
+//! version u8 = 3 to 8
 //! applied      option (term u64, index u64)
 //! cluster      option u128
 //! feature_level u32, from version 4 on
@@ -18,6 +18,7 @@
 //!              leader option (term u64, node u64), voters_at option (term u64, index u64),
 //!              revision u32, leaving list of (node u64, released u8))
 //! security     list of changes (see `security/encoding.rs`), from version 7 on
+//! queues       see `queues/encoding.rs`, from version 8 on
 //! ```
 //!
 //! Version 2 added `voters_at`, `revision` and `leaving`. Version 3 added `draining` and `removed`.
@@ -25,7 +26,8 @@
 //! that its brokers can be downgraded. Version 5 has the layout of version 4, and allows the config
 //! keys and values of the feature level `kafka`. It is written only while one of those is set.
 //! Version 6 added `removal_times`, and is written only if that list has entries. Version 7 added
-//! `security`, and is written only if there is a user, an ACL or a quota.
+//! `security`, and is written only if there is a user, an ACL or a quota. Version 8 added `queues`,
+//! and is written only if those tables have entries.
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
@@ -42,14 +44,17 @@ use super::command_encoding::{read_raised_level, read_registration, write_regist
 use super::config_overrides::Catalog;
 use super::security::{read_tables, write_tables};
 use super::{
-    Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState, Topic,
-    TopicState,
+    Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState,
+    QueueTables, Topic, TopicState,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 7;
+pub const VERSION: u8 = 8;
+
+/// The snapshot version written while there are security tables, but no queues.
+const VERSION_OF_SECURITY: u8 = 7;
 
 /// The snapshot version written once the time of a broker's removal has been recorded, while the
 /// security tables are empty.
@@ -90,8 +95,11 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
         });
     }
     writer.list(machine.topics.values(), write_topic);
-    if version >= VERSION {
+    if version >= VERSION_OF_SECURITY {
         write_tables(&mut writer, &machine.security);
+    }
+    if version >= VERSION {
+        machine.queues.write(&mut writer);
     }
     writer.finish()
 }
@@ -101,8 +109,10 @@ fn version(machine: &Machine) -> u8 {
     let mut scopes = machine.topics().map(|topic| &topic.configs).chain([&machine.configs]);
     if machine.feature_level == FeatureLevel::FIRST {
         VERSION_OF_FIRST_LEVEL
-    } else if !machine.security.is_empty() {
+    } else if !machine.queues.is_empty() {
         VERSION
+    } else if !machine.security.is_empty() {
+        VERSION_OF_SECURITY
     } else if !machine.removal_times.is_empty() {
         VERSION_OF_REMOVAL_TIMES
     } else if scopes.any(ConfigOverrides::needs_kafka_catalog) {
@@ -138,6 +148,10 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     if reader.version() >= 7 {
         security = Arc::new(read_tables(&mut reader)?);
     }
+    let mut queues = Arc::default();
+    if reader.version() >= 8 {
+        queues = Arc::new(QueueTables::read(&mut reader)?);
+    }
     let malformed = reader.malformed();
     reader.finish()?;
 
@@ -158,6 +172,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         configs,
         producer_id_next,
         security,
+        queues,
     })
 }
 

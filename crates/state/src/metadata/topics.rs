@@ -166,6 +166,7 @@ impl Machine {
             self.topics.remove(&id);
             changes.push(Change::TopicGone(id));
         }
+        self.remove_queues_on(id);
         Ok(Outcome::TopicDeleted)
     }
 

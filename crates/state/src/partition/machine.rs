@@ -11,6 +11,7 @@ use super::epochs::Epochs;
 use super::producers::{BatchId, Limits, ProducerTable};
 use super::{Command, Compaction, Event, Outcome, Transactions};
 use crate::DecodeError;
+use crate::queue;
 use crate::transaction::Ended;
 
 /// The state of a partition, built by applying its log.
@@ -34,6 +35,8 @@ pub struct Machine {
     /// Shared with readers, and copied when it changes.
     pub(super) transactions: Arc<Transactions>,
     pub(super) ended: Ended,
+    /// Shared only briefly, because a change would copy all entries.
+    pub(super) queues: Arc<queue::Tables>,
 }
 
 impl Default for Machine {
@@ -61,6 +64,7 @@ impl Machine {
             compaction: Compaction::default(),
             transactions: Arc::default(),
             ended: Ended::default(),
+            queues: Arc::default(),
         }
     }
 
@@ -117,6 +121,37 @@ impl Machine {
         assert!(self.log_start >= log_start, "the log start never decreases");
         assert!(self.log_start <= self.high_watermark, "log start passed the high watermark");
         outcome
+    }
+
+    /// Applies the committed queue command at `position`. The outcome is [`Outcome::Void`] if the
+    /// command was computed from another revision of the tables.
+    ///
+    /// # Panics
+    /// If the entry doesn't directly follow the last applied entry.
+    pub fn apply_queue_command(
+        &mut self,
+        position: LogPosition,
+        command: &queue::Command,
+        append_time: Timestamp,
+    ) -> Outcome {
+        self.advance(position);
+        self.raise_time(append_time);
+        match command {
+            queue::Command::Change { revision, changes } if *revision == self.queues.revision() => {
+                Arc::make_mut(&mut self.queues).apply(changes);
+                Outcome::None
+            }
+            queue::Command::Change { .. } => Outcome::Void,
+            queue::Command::Retain { to } => {
+                self.trim(self.queues.retained_from().map_or(*to, |retained| retained.min(*to)))
+            }
+        }
+    }
+
+    /// The progress of the partition's queues.
+    #[must_use]
+    pub const fn queues(&self) -> &Arc<queue::Tables> {
+        &self.queues
     }
 
     /// The last applied entry.

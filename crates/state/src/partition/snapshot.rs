@@ -1,7 +1,7 @@
 //! The snapshot format of a partition.
 //!
 //! ```text
-//! version u8 = 3, or 2 without transactions, or 1 without compaction either
+//! version u8 = 4, or 3 without queues, 2 without transactions either, or 1 without compaction
 //! applied      option (term u64, index u64)
 //! log_start u64 | high_watermark u64 | append_time i64 | ordinal_next u64
 //! producers_max u32 | expiry_ms i64
@@ -15,6 +15,8 @@
 //! aborted      list of (producer i64, first u64, marker u64), by marker
 //! dropped_to u64 | dropped_span u64 | trimmed_to u64 | records_end option u64
 //! ended        list of (producer i64, epoch i16, number u32, order u64), by producer
+//! since version 4:
+//! queues       see `queue/table.rs`
 //! ```
 //!
 //! Writing the lowest possible version lets older builds read the snapshots during an upgrade.
@@ -28,10 +30,14 @@ use super::producers::{BATCHES_REMEMBERED, BatchMetadata, Limits, Producer, Prod
 use super::{Compaction, Machine, Mature, Transactions};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
+use crate::queue::Tables;
 use crate::transaction::Ended;
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 3;
+pub const VERSION: u8 = 4;
+
+/// The version written for a partition that has had a transaction, but never a queue.
+const VERSION_WITHOUT_QUEUES: u8 = 3;
 
 /// The version written for a compacted partition that has never had a transaction.
 const VERSION_WITHOUT_TRANSACTIONS: u8 = 2;
@@ -40,8 +46,10 @@ const VERSION_WITHOUT_TRANSACTIONS: u8 = 2;
 const VERSION_WITHOUT_COMPACTION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
-    let version = if !machine.ended.is_empty() || *machine.transactions != Transactions::default() {
+    let version = if *machine.queues != Tables::default() {
         VERSION
+    } else if !machine.ended.is_empty() || *machine.transactions != Transactions::default() {
+        VERSION_WITHOUT_QUEUES
     } else if machine.compaction != Compaction::default() {
         VERSION_WITHOUT_TRANSACTIONS
     } else {
@@ -75,6 +83,9 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
         machine.transactions.write(&mut writer);
         machine.ended.write(&mut writer);
     }
+    if version > VERSION_WITHOUT_QUEUES {
+        machine.queues.write(&mut writer);
+    }
     writer.finish()
 }
 
@@ -96,6 +107,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     } else {
         Default::default()
     };
+    let has_queues = reader.version() > VERSION_WITHOUT_QUEUES;
+    let queues = Arc::new(if has_queues { Tables::read(&mut reader)? } else { Tables::default() });
     let malformed = reader.malformed();
     reader.finish()?;
 
@@ -119,6 +132,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         compaction,
         transactions,
         ended,
+        queues,
     })
 }
 

@@ -15,7 +15,7 @@ use crate::replicas::hosted::Replica;
 /// The retry delay suggested to the producer when the leader is briefly unable to append.
 const LEADER_BUSY: Duration = Duration::from_millis(10);
 
-pub(in crate::api) fn invalid_batch(err: BatchError) -> Error {
+pub(crate) fn invalid_batch(err: BatchError) -> Error {
     Error::new(err.error_code(), err.to_string())
 }
 

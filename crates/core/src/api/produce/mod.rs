@@ -24,7 +24,8 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout_at};
 
 use self::admission::{Prepared, Reserved};
 use self::errors::append_error;
-pub(super) use self::errors::{invalid_batch, propose_error};
+pub(crate) use self::errors::invalid_batch;
+pub(super) use self::errors::propose_error;
 use self::order::{Admitted, Validations};
 pub use self::transaction::InTransaction;
 use super::position::fresh_view;
@@ -236,7 +237,7 @@ pub(super) fn deadline(timeout_ms: u32) -> Result<std::time::Duration, Error> {
 }
 
 /// Validates one batch and appends it to a partition that this broker leads.
-pub(super) async fn append(
+pub(crate) async fn append(
     session: &Session,
     cluster: &Arc<Cluster>,
     group: RaftGroupId,

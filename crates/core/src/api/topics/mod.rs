@@ -147,6 +147,7 @@ impl Session {
             rotation: (self.core.env.node.entropy)() as u32,
             unreachable: cluster.dead_brokers(),
         };
+        cluster.machine().admit(&command).map_err(rejected)?;
         if validate_only {
             return self.rehearse(&cluster.machine(), &command).map(|_| ());
         }

@@ -12,8 +12,8 @@ use crate::{Error, Session};
 /// One item of an administrative request.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
-    action: &'static str,
-    resource: String,
+    pub(crate) action: &'static str,
+    pub(crate) resource: String,
     detail: String,
 }
 

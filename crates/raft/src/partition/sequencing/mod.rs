@@ -20,7 +20,7 @@ use futures_util::stream::FuturesUnordered;
 use smallvec::SmallVec;
 use tidelog_log as log;
 use tidelog_state::partition::{
-    BatchOutcome, BatchResult, Command, Decision, Sequencer, Settlement, State,
+    BatchOutcome, BatchResult, Decision, Outcome, Sequencer, Settlement, State,
 };
 use tidelog_types::batch::Info;
 use tidelog_types::{ErrorCode, Term, Timestamp};
@@ -380,22 +380,19 @@ impl SequencerTask {
         }));
     }
 
-    async fn command(
-        &mut self,
-        command: Command,
-        reply: oneshot::Sender<Result<(), ProposeError>>,
-    ) {
+    async fn command(&mut self, body: Bytes, reply: oneshot::Sender<Result<(), ProposeError>>) {
         let now = self.clock.now();
         let Some(sequencer) = &mut self.sequencer else { return };
         let append_time = sequencer.stamp(now);
         let term = sequencer.term();
-        let body = command.encode().into();
         let outcome =
             propose(self.replica.clone(), Proposal::Command { append_time, body }, term).await;
         tokio::spawn(async move {
             let answer = match outcome.await {
+                Settlement::Applied(Outcome::Void) | Settlement::Refused => {
+                    Err(ProposeError::Retry)
+                }
                 Settlement::Applied(_) => Ok(()),
-                Settlement::Refused => Err(ProposeError::Retry),
                 Settlement::Lost => Err(ProposeError::Unknown),
             };
             // Ignore a failure to send the reply: the caller may have stopped waiting.

@@ -4,7 +4,6 @@
 use std::fmt;
 
 use bytes::Bytes;
-use tidelog_state::partition::Command;
 use tidelog_types::batch::Info;
 use tidelog_types::transaction::{Marker, TransactionNumber};
 use tidelog_types::{ErrorCode, NodeId, Offset, ProducerEpoch, Timestamp};
@@ -106,8 +105,8 @@ pub(crate) enum AppendKind {
 pub(crate) enum ControlRequest {
     /// Replicates a command.
     Command {
-        /// The command to replicate.
-        command: Command,
+        /// The encoded command.
+        command: Bytes,
         /// Receives the result.
         reply: oneshot::Sender<Result<(), ProposeError>>,
     },

@@ -1,0 +1,39 @@
+//! The queues of the partitions that this broker leads, and its queue clients.
+
+use tidelog_proto::v1::QueuePartition;
+
+use super::catalogue as m;
+use super::page::Page;
+use crate::core::Core;
+use crate::limits;
+
+type Value<'a> = &'a dyn Fn(&QueuePartition) -> f64;
+
+pub(super) fn show(page: &mut Page, core: &Core) {
+    let queues = &core.queues;
+    page.one(&m::QUEUE_CONSUMERS, queues.consumers.value());
+    page.one(&m::QUEUE_DELIVERED, queues.delivered.value());
+    page.one(&m::QUEUE_ACKED, queues.acked.value());
+    page.one(&m::QUEUE_DEAD_LETTERED, queues.dead_lettered.value());
+    page.one(&m::QUEUE_TRIMMED, queues.trimmed.value());
+
+    let rows = queues.progress.all().into_iter().take(limits::METRICS_REPLICAS_MAX);
+    let rows: Vec<_> =
+        rows.map(|(queue, partition, it)| (queue, partition.to_string(), it)).collect();
+    let now = core.now().0;
+    let age =
+        |it: &QueuePartition| it.oldest_time_ms.map_or(0, |time| now.saturating_sub(time).max(0));
+    let gauges: [(_, Value<'_>); 5] = [
+        (&m::QUEUE_READY, &|it| it.ready as f64),
+        (&m::QUEUE_LEASED, &|it| it.leased as f64),
+        (&m::QUEUE_DELAYED, &|it| it.delayed as f64),
+        (&m::QUEUE_DYING, &|it| it.dying as f64),
+        (&m::QUEUE_OLDEST_SECONDS, &|it| age(it) as f64 / 1_000.0),
+    ];
+    for (family, value) in gauges {
+        let samples = rows.iter().map(|(queue, partition, it)| {
+            ([&*queue.name.namespace, &*queue.name.name, partition], value(it))
+        });
+        page.many(family, samples);
+    }
+}

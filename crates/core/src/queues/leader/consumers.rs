@@ -1,0 +1,133 @@
+//! The consumers that are attached to a queue, and the deletion of a queue that is unused.
+//!
+//! This state is only in the leader's memory. Consumers attach again every few seconds, so a new
+//! leader knows all of them after one timeout.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_state::queue::Backlog;
+use tidelog_types::ErrorCode;
+use tokio::time::Instant;
+
+use super::Context;
+use crate::queues::Queue;
+use crate::queues::owners::delete_unused;
+use crate::{Error, limits};
+
+/// The longest time until an unused queue is looked at again.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+
+#[derive(Debug)]
+pub(super) struct Consumers {
+    /// In the order in which they attached.
+    attached: Vec<Attached>,
+    /// From when on `attached` is complete.
+    complete_at: Instant,
+    used_at: Instant,
+    /// When to look at the queue again, if it is unused but not deleted yet.
+    check_at: Option<Instant>,
+    /// When a deletion that is in progress has certainly ended.
+    deleting_until: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Attached {
+    id: u64,
+    is_exclusive: bool,
+    until: Instant,
+}
+
+impl Consumers {
+    pub(super) fn new(is_new_queue: bool) -> Self {
+        let now = Instant::now();
+        let complete_at = if is_new_queue { now } else { now + limits::HELD_LEASE };
+        Self {
+            attached: Vec::new(),
+            complete_at,
+            used_at: now,
+            check_at: None,
+            deleting_until: None,
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.attached.len()
+    }
+
+    pub(super) fn touch(&mut self) {
+        self.used_at = Instant::now();
+    }
+
+    pub(super) fn attach(
+        &mut self,
+        id: u64,
+        is_exclusive: bool,
+        queue: &Queue,
+    ) -> Result<(), Error> {
+        let until = Instant::now() + limits::HELD_LEASE;
+        if let Some(known) = self.attached.iter_mut().find(|known| known.id == id) {
+            known.until = until;
+        } else if self.attached.first().is_some_and(|first| first.is_exclusive || is_exclusive) {
+            let message =
+                format!("queue {} is in exclusive use, or has other consumers", queue.name);
+            return Err(Error::new(ErrorCode::QueueLocked, message));
+        } else {
+            self.attached.push(Attached { id, is_exclusive, until });
+        }
+        Ok(())
+    }
+
+    pub(super) fn detach(&mut self, id: u64) {
+        self.remove(|consumer| consumer.id == id);
+    }
+
+    /// Removes the consumers whose broker has stopped vouching for them.
+    pub(super) fn expire(&mut self) {
+        let now = Instant::now();
+        self.remove(|consumer| consumer.until <= now);
+    }
+
+    /// Whether a worker may lease. `id` is 0 for a worker that is not attached.
+    pub(super) fn may_receive(&self, id: u64, queue: &Queue) -> bool {
+        match self.attached.first() {
+            Some(first) if first.is_exclusive || queue.settings.single_active_consumer => {
+                first.id == id
+            }
+            _ => true,
+        }
+    }
+
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        self.attached.iter().map(|consumer| consumer.until).chain(self.check_at).min()
+    }
+
+    /// Deletes an auto-delete queue that has lost its last consumer, or a queue that has been unused
+    /// for too long. The leader of partition 0 decides that.
+    pub(super) fn delete_if_unused(&mut self, cx: &Context, backlog: &Backlog) {
+        let (queue, now) = (backlog.queue(), Instant::now());
+        let is_abandoned = queue.settings.auto_delete && backlog.table().has_had_consumer;
+        let idle_max = if is_abandoned { Some(0) } else { queue.settings.expires_ms };
+        let decides = self.attached.is_empty() && cx.partition.group().partition.0 == 0;
+        let left = idle_max.filter(|_| decides).map(|idle_max| {
+            Duration::from_millis(idle_max)
+                .saturating_sub(self.used_at.elapsed())
+                .min(CHECK_INTERVAL_MAX)
+        });
+        let not_before = self.deleting_until.unwrap_or(self.complete_at);
+        self.check_at = left.map(|left| (now + left).max(not_before));
+        if self.check_at.is_some_and(|time| time <= now) {
+            self.deleting_until = Some(now + limits::ADMIN_TIMEOUT_DEFAULT);
+            self.check_at = self.deleting_until;
+            let (cluster, queue) = (Arc::clone(&cx.cluster), Arc::clone(queue));
+            tokio::spawn(async move { delete_unused(&cluster, &queue).await });
+        }
+    }
+
+    fn remove(&mut self, is_gone: impl Fn(&Attached) -> bool) {
+        if self.attached.iter().any(&is_gone) {
+            self.attached.retain(|consumer| !is_gone(consumer));
+            self.touch();
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! The task that runs all queues of one partition, for as long as this broker leads it.
+//!
+//! Each round takes the operations that have arrived, lets every queue decide, replicates all
+//! changes as one command, and then responds. Only one command is in flight, so rounds grow with
+//! the load. If a command fails, the working copies are ahead of the log. The task then ends, and
+//! its successor starts from the applied state.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+
+use tidelog_raft::Leadership;
+use tidelog_state::metadata::QueueTables;
+use tidelog_state::queue::{
+    Backlog, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Table, TableChange,
+};
+use tidelog_types::sync::MutexExt;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+use tracing::debug;
+
+use super::active::{ActiveQueue, Response};
+use super::dead_letters::Written;
+use super::{Context, Job};
+use crate::Error;
+use crate::queues::{QueueId, deleted, interrupted};
+
+/// A round takes no more operations once this many entries have changed.
+const CHANGES_PER_ROUND_MAX: usize = 4_096;
+
+/// A queue may always have this many entries, so that others cannot starve it.
+const ENTRIES_PER_QUEUE_MIN: usize = 100;
+
+struct Dispatcher {
+    cx: Context,
+    /// The revision of the replicated tables that the working copies started from.
+    revision: u64,
+    queues: BTreeMap<QueueId, ActiveQueue>,
+    /// The tables of queues that this broker's metadata does not know yet.
+    unknown: BTreeMap<QueueId, Table>,
+    /// The tables of deleted queues, which the next command removes.
+    removed: Vec<QueueId>,
+    definitions: Option<Arc<QueueTables>>,
+    /// The responses that wait for the end of the round.
+    responses: Vec<Response>,
+    dead_letters: JoinSet<Written>,
+}
+
+pub(super) async fn run(cx: Context, mut jobs: mpsc::Receiver<Job>) {
+    let (core, group) = (Arc::clone(&cx.core), cx.partition.group());
+    let mut leadership = cx.partition.leadership();
+    let term = leadership.borrow().term;
+    let is_deposed = |now: &Leadership| !now.ready || now.term != term;
+    tokio::select! {
+        biased;
+        () = core.stopped() => {}
+        () = async { drop(leadership.wait_for(is_deposed).await) } => {}
+        Err(err) = serve(cx, &mut jobs) => debug!(%group, %err, "a queue dispatcher has ended"),
+    }
+    // The mailbox is still open, so no successor has published its progress yet.
+    core.queues.progress.0.locked().remove(&group);
+}
+
+async fn serve(cx: Context, jobs: &mut mpsc::Receiver<Job>) -> Result<(), Error> {
+    cx.partition.linearize().await.map_err(|_| interrupted())?;
+    let tables = cx.partition.queue_tables().await.map_err(|_| interrupted())?;
+    let (revision, unknown) = (tables.revision(), tables.all().clone());
+    drop(tables);
+    let (mut metadata, mut watermarks) =
+        (cx.cluster.machine_changes(), cx.partition.watch_watermarks());
+    let (queues, removed, responses, dead_letters) = Default::default();
+    let mut dispatcher = Dispatcher {
+        cx,
+        revision,
+        queues,
+        unknown,
+        removed,
+        definitions: None,
+        responses,
+        dead_letters,
+    };
+    let mut first = None;
+    loop {
+        metadata.mark_unchanged();
+        let seen = watermarks.borrow_and_update().readable;
+        dispatcher.run_round(first.take(), jobs).await?;
+        let wake_at = dispatcher.queues.values().filter_map(|it| it.wake_at(&dispatcher.cx)).min();
+        let log_start = dispatcher.cx.partition.watermarks().progress.log_start;
+        let has_news = |now: &tidelog_raft::Watermarks| {
+            now.readable != seen || now.progress.log_start > log_start
+        };
+        tokio::select! {
+            biased;
+            Some(written) = dispatcher.dead_letters.join_next() => {
+                dispatcher.finish_dead_letters(&written.map_err(|_| interrupted())?);
+            }
+            job = jobs.recv() => first = Some(job.ok_or_else(interrupted)?),
+            is_open = async { watermarks.wait_for(has_news).await.is_ok() } => {
+                is_open.then_some(()).ok_or_else(interrupted)?;
+            }
+            changed = metadata.changed() => changed.map_err(|_| interrupted())?,
+            () = sleep_until_some(wake_at) => {}
+        }
+    }
+}
+
+async fn sleep_until_some(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
+        None => pending().await,
+    }
+}
+
+impl Dispatcher {
+    async fn run_round(
+        &mut self,
+        mut next: Option<Job>,
+        jobs: &mut mpsc::Receiver<Job>,
+    ) -> Result<(), Error> {
+        self.follow_metadata().await?;
+        while let Some(job) = next.take().or_else(|| jobs.try_recv().ok()) {
+            self.handle(job).await?;
+            let changed = self.queues.values().map(|queue| queue.backlog.changed_entries());
+            if changed.sum::<usize>() + self.responses.len() >= CHANGES_PER_ROUND_MAX {
+                break;
+            }
+        }
+        self.set_entry_limits();
+        for queue in self.queues.values_mut() {
+            queue.run_round(&self.cx, &mut self.responses).await;
+        }
+        self.commit().await?;
+        for response in std::mem::take(&mut self.responses) {
+            if let Some(queue) = self.queues.get_mut(&response.queue) {
+                queue.respond(&self.cx, response);
+            }
+        }
+        self.after_commit().await;
+        if self.queues.is_empty() && self.unknown.is_empty() { Err(deleted()) } else { Ok(()) }
+    }
+
+    async fn handle(&mut self, job: Job) -> Result<(), Error> {
+        if !self.queues.contains_key(&job.queue) {
+            self.follow_metadata().await?;
+        }
+        match self.queues.get_mut(&job.queue) {
+            Some(queue) => {
+                queue.handle(&self.cx, job.operation, job.reply, &mut self.responses).await
+            }
+            None => drop(job.reply.send(Err(deleted()))),
+        }
+        Ok(())
+    }
+
+    /// Starts new queues, applies new settings, and drops deleted queues.
+    async fn follow_metadata(&mut self) -> Result<(), Error> {
+        let machine = self.cx.cluster.machine();
+        let definitions = machine.queues();
+        if self
+            .definitions
+            .replace(Arc::clone(definitions))
+            .is_some_and(|old| Arc::ptr_eq(&old, definitions))
+        {
+            return Ok(());
+        }
+        for queue in definitions.on_topic(self.cx.partition.group().topic).cloned() {
+            if let Some(active) = self.queues.get_mut(&queue.id) {
+                active.set_queue(queue);
+                continue;
+            }
+            let (id, backlog) = match self.unknown.remove(&queue.id) {
+                Some(table) => (queue.id, Backlog::resume(queue, table, self.cx.core.now())),
+                None => (queue.id, self.cx.start(queue).await?),
+            };
+            self.queues.insert(id, ActiveQueue::new(backlog));
+        }
+        // A queue's id is the index of its creation, so a queue above this index may still exist.
+        let applied = machine.applied().unwrap_or_default().index.0;
+        let ids = self.queues.keys().chain(self.unknown.keys()).copied();
+        let gone: Vec<_> =
+            ids.filter(|id| id.0 <= applied && definitions.get(*id).is_none()).collect();
+        for id in &gone {
+            self.queues.remove(id);
+            self.unknown.remove(id);
+        }
+        self.removed.extend(gone);
+        Ok(())
+    }
+
+    /// Divides the partition's free entries among its queues.
+    fn set_entry_limits(&mut self) {
+        let used = |queue: &ActiveQueue| queue.backlog.table().entries.len();
+        let free = ENTRIES_PER_PARTITION_MAX.saturating_sub(self.queues.values().map(used).sum());
+        let share = free / self.queues.len().max(1);
+        for queue in self.queues.values_mut() {
+            queue.entries_max =
+                (used(queue) + share).clamp(ENTRIES_PER_QUEUE_MIN, ENTRIES_PER_QUEUE_MAX);
+        }
+    }
+
+    async fn commit(&mut self) -> Result<(), Error> {
+        let updates = self.queues.values_mut().filter_map(|queue| queue.backlog.take_change());
+        let changes: Vec<_> =
+            updates.chain(self.removed.drain(..).map(TableChange::Remove)).collect();
+        if !changes.is_empty() {
+            let changed = self.cx.partition.change_queues(self.revision, changes).await;
+            self.revision += 1;
+            return changed.map_err(|_| interrupted());
+        }
+        // Without a commit, only a quorum can tell that this broker's copy is the current one.
+        if self.responses.iter().any(|response| response.needs_quorum) {
+            self.cx.partition.linearize().await.map_err(|_| interrupted())?;
+        }
+        Ok(())
+    }
+
+    async fn after_commit(&mut self) {
+        let mut board = Vec::new();
+        for queue in self.queues.values_mut() {
+            if let Some(letters) = queue.next_dead_letters(&self.cx).await {
+                self.dead_letters.spawn(letters.write(self.cx.clone()));
+            }
+            queue.consumers.delete_if_unused(&self.cx, &queue.backlog);
+            board.push((Arc::clone(queue.backlog.queue()), queue.progress(&self.cx)));
+        }
+        self.cx.core.queues.progress.0.locked().insert(self.cx.partition.group(), board);
+    }
+
+    fn finish_dead_letters(&mut self, written: &Written) {
+        if let Some(queue) = self.queues.get_mut(&written.queue) {
+            queue.finish_dead_letters(&self.cx, written);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The queues of the partitions that this broker leads.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `dispatcher` | the task of one partition, which runs rounds and commits them |
+//! | `active` | one queue in that task: its operations and its progress |
+//! | `leasing` | reads ahead, and hands records to the waiting workers |
+//! | `records` | reads and decodes the log |
+//! | `consumers` | who is attached, and when an unused queue is deleted |
+//! | `dead_letters` | writes the copies of dying records |
+//! | `dedup` | appends only the records whose ids are new |
+
+mod active;
+mod consumers;
+mod dead_letters;
+pub(super) mod dedup;
+mod dispatcher;
+mod leasing;
+mod records;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_proto::v1::{DispatchRequest, DispatchResponse, QueuePartition};
+use tidelog_raft::Partition;
+use tidelog_types::sync::MutexExt;
+use tidelog_types::{LogIndex, PartitionId, RaftGroupId};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::{Queue, QueueId, deleted, interrupted};
+use crate::api::position::serving;
+use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
+use crate::{Core, Error, invalid};
+
+/// How often the broker restarts the dispatchers that have ended, if no call or metadata change
+/// does that first.
+const SUPERVISION_INTERVAL: Duration = Duration::from_secs(2);
+
+type Reply = oneshot::Sender<Result<DispatchResponse, Error>>;
+
+/// An operation for a partition's dispatcher.
+#[derive(Debug)]
+pub(super) struct Job {
+    queue: QueueId,
+    operation: Operation,
+    reply: Reply,
+}
+
+/// What the tasks of a partition's leader need to reach the rest of the broker.
+#[derive(Clone, Debug)]
+struct Context {
+    core: Arc<Core>,
+    cluster: Arc<Cluster>,
+    partition: Partition,
+}
+
+/// The latest progress of the queues in each partition that has a dispatcher, for the metrics.
+#[derive(Debug, Default)]
+pub(crate) struct ProgressBoard(Mutex<BTreeMap<RaftGroupId, Vec<QueueProgress>>>);
+
+type QueueProgress = (Arc<Queue>, QueuePartition);
+
+impl ProgressBoard {
+    pub(crate) fn all(&self) -> Vec<(Arc<Queue>, PartitionId, QueuePartition)> {
+        let board = self.0.locked();
+        let rows = board.iter().flat_map(|(group, queues)| {
+            queues.iter().map(|(queue, it)| (Arc::clone(queue), group.partition, it.clone()))
+        });
+        rows.collect()
+    }
+}
+
+/// Runs an operation on a partition that this broker leads.
+pub(crate) async fn execute(
+    core: &Arc<Core>,
+    request: DispatchRequest,
+) -> Result<DispatchResponse, Error> {
+    let (cluster, queue) = (core.cluster()?, QueueId::new(request.queue));
+    let group =
+        RaftGroupId::new(find(core, &cluster, queue).await?.topic, PartitionId(request.partition));
+    let cx = Context::of(core, &cluster, group)?;
+    let operation = request.operation.ok_or_else(|| invalid("unknown queue operation"))?;
+    if let Operation::AppendUnique(append) = operation {
+        return dedup::append(cx, queue, append.records).await;
+    }
+    let (reply, response) = oneshot::channel();
+    cx.dispatcher().send(Job { queue, operation, reply }).await.map_err(|_| interrupted())?;
+    response.await.map_err(|_| interrupted())?
+}
+
+/// Looks up a queue. If it is newer than this broker's metadata, waits for that to catch up.
+async fn find(core: &Core, cluster: &Cluster, id: QueueId) -> Result<Arc<Queue>, Error> {
+    let known = || cluster.machine().queues().get(id).cloned();
+    if let Some(queue) = known() {
+        return Ok(queue);
+    }
+    match timeout(CATCH_UP_TIMEOUT, cluster.applied(LogIndex(id.0))).await {
+        Ok(true) => known().ok_or_else(deleted),
+        _ => Err(core.unavailable("behind the controller")),
+    }
+}
+
+/// Keeps a dispatcher running for each partition with queues that this broker leads, because timers
+/// and dead letters don't wait for a client. Never completes.
+pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
+    let mut metadata = cluster.machine_changes();
+    loop {
+        let queues = Arc::clone(metadata.borrow_and_update().queues());
+        for replica in cluster.hosted.all() {
+            let has_queues = queues.on_topic(replica.group.topic).next().is_some()
+                || replica.partition().is_some_and(Partition::has_queues);
+            if has_queues
+                && replica.leads()
+                && let Ok(cx) = Context::of(&core, &cluster, replica.group)
+            {
+                cx.dispatcher();
+            }
+        }
+        core.queues.dispatchers.retain(|_| true);
+        core.queues.publishers.retain(|(queue, _)| queues.get(*queue).is_some());
+        core.queues.gates.retain(|(queue, _)| queues.get(*queue).is_some());
+        if let Ok(Err(_)) = timeout(SUPERVISION_INTERVAL, metadata.changed()).await {
+            return;
+        }
+    }
+}
+
+impl Context {
+    fn of(core: &Arc<Core>, cluster: &Arc<Cluster>, group: RaftGroupId) -> Result<Self, Error> {
+        let (_, partition) = serving(cluster, group, None)?;
+        Ok(Self { core: Arc::clone(core), cluster: Arc::clone(cluster), partition })
+    }
+
+    fn dispatcher(&self) -> mpsc::Sender<Job> {
+        let run = |jobs| dispatcher::run(self.clone(), jobs);
+        self.core.queues.dispatchers.get_or_spawn(self.partition.group(), run)
+    }
+}

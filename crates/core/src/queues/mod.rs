@@ -1,0 +1,100 @@
+//! Runs queues: workers lease single records, and ack, retry or reject each one.
+//!
+//! `tidelog_state::queue` has the rules and the replicated state. This module does the I/O, in two
+//! roles:
+//!
+//! - The **leader** of a partition runs a dispatcher. It reads records, leases them to the waiting
+//!   workers, applies their settlements and writes dead letters. Each round is one Raft entry.
+//! - The **relay** runs on the broker that has the client's connection. It finds the leaders,
+//!   retries through failovers, batches sends, and renews the leases of connected consumers.
+//!
+//! Every protocol uses the relay through [`Queues`], which authorizes the caller.
+//!
+//! # Invariants
+//!
+//! - A worker gets a record, or the result of a settlement, only after that is committed.
+//! - A dead letter is written only after its record is committed as dying, and the record is
+//!   finished only after the dead letter is acked.
+//! - Every operation between brokers is safe to retry.
+
+mod headers;
+pub(crate) mod leader;
+mod names;
+mod owners;
+pub(crate) mod relay;
+mod tasks;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+pub use tidelog_state::metadata::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch};
+pub use tidelog_state::queue::{
+    Action, DeadLetterTarget, Overflow, QualifiedName, Queue, QueueId, QueueSettings,
+    SettleOutcome, Start,
+};
+use tidelog_types::{ErrorCode, RaftGroupId};
+
+pub use self::headers::{Death, EXCHANGE, ROUTING_KEY, deaths, header, set_header, text_header};
+pub(crate) use self::headers::{number_header, without_dead_letter_headers};
+pub(crate) use self::names::{exchange_resource, group_name, topic_name};
+pub(crate) use self::owners::{OwnerGuard, delete_orphans};
+pub use self::relay::credit::Credit;
+pub use self::relay::holder::{Held, Holder};
+pub use self::relay::receive::ReceiveOptions;
+use self::tasks::Tasks;
+pub use crate::api::queues::{
+    Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues,
+    Redriven, share_groups,
+};
+use crate::metrics::counters::{Counter, Gauge};
+use crate::{Budget, Error, limits};
+
+/// The queue state of one broker.
+#[derive(Debug)]
+pub(crate) struct QueueRuntime {
+    dispatchers: Tasks<RaftGroupId, leader::Job>,
+    gates: Tasks<(QueueId, RaftGroupId), leader::dedup::Append>,
+    publishers: Tasks<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
+    /// The connections that may own exclusive queues.
+    owners: Mutex<BTreeSet<u64>>,
+    /// The memory for the ids in all deduplication windows.
+    dedup_memory: Arc<Budget>,
+    pub(crate) progress: leader::ProgressBoard,
+    pub(crate) share_members: share_groups::Members,
+    pub(crate) consumers: Arc<Gauge>,
+    pub(crate) delivered: Counter,
+    pub(crate) acked: Counter,
+    pub(crate) dead_lettered: Counter,
+    /// Unfinished records that retention or a trim has deleted.
+    pub(crate) trimmed: Counter,
+}
+
+impl Default for QueueRuntime {
+    fn default() -> Self {
+        Self {
+            dispatchers: Tasks::default(),
+            gates: Tasks::default(),
+            publishers: Tasks::default(),
+            owners: Mutex::default(),
+            dedup_memory: Budget::new(limits::DEDUP_BYTES_MAX),
+            progress: leader::ProgressBoard::default(),
+            share_members: share_groups::Members::default(),
+            consumers: Arc::default(),
+            delivered: Counter::default(),
+            acked: Counter::default(),
+            dead_lettered: Counter::default(),
+            trimmed: Counter::default(),
+        }
+    }
+}
+
+/// The error for an operation on a queue that existed when the caller looked it up.
+fn deleted() -> Error {
+    Error::new(ErrorCode::ResourceNotFound, "the queue was deleted")
+}
+
+/// The error for an operation whose task has ended, usually because leadership has moved.
+fn interrupted() -> Error {
+    Error::new(ErrorCode::LeaderNotAvailable, "the queue's partition is changing its leader")
+        .with_maybe_written(true)
+}

@@ -1,0 +1,200 @@
+//! Holds records for a connected client: renews their leases, and batches their settlements.
+//!
+//! The leases are short. If this broker fails, they end soon and the records are delivered again.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tidelog_proto::v1::Receipt;
+use tidelog_types::queue::LEASE_MAX;
+use tidelog_types::sync::MutexExt;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout_at};
+use tracing::debug;
+
+use super::Target;
+use super::credit::CreditGuard;
+use super::settle::settle;
+use crate::limits;
+use crate::queues::{Action, SettleOutcome};
+
+/// The timeout of one round, so that an unavailable partition cannot delay the renewals in others
+/// until their leases end.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The records of one queue that a client has not settled. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Holder(Arc<Handle>);
+
+/// A record that a client has. If it is dropped without [`Held::settle`], it goes back to its queue.
+#[derive(Debug)]
+pub struct Held {
+    holder: Holder,
+    receipt: Receipt,
+    credit: Vec<CreditGuard>,
+    on_drop: Action,
+}
+
+/// Tells the task when the last `Holder` and `Held` are gone.
+#[derive(Debug)]
+struct Handle(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// When each held record arrived.
+    held: BTreeMap<(u32, i64, u64), Instant>,
+    pending: Vec<Pending>,
+    flushes: Vec<oneshot::Sender<()>>,
+    is_settling: bool,
+    is_closed: bool,
+}
+
+#[derive(Debug)]
+struct Pending {
+    settlement: (Receipt, Action),
+    give_up_at: Instant,
+    /// A record that goes back keeps its credit until it has, so that it is delivered again before
+    /// the records behind it.
+    _credit: Vec<CreditGuard>,
+}
+
+struct Round {
+    pending: Vec<Pending>,
+    /// The callers that wait for `pending`.
+    flushes: Vec<oneshot::Sender<()>>,
+    /// Those of `pending`, followed by the renewals.
+    settlements: Vec<(Receipt, Action)>,
+}
+
+impl Holder {
+    pub(crate) fn spawn(queue: Target) -> Self {
+        let shared = Arc::new(Shared::default());
+        tokio::spawn(run(queue, Arc::clone(&shared)));
+        Self(Arc::new(Handle(shared)))
+    }
+
+    pub(crate) fn hold(&self, receipt: Receipt, credit: Vec<CreditGuard>) -> Held {
+        self.0.0.state.locked().held.insert(key(&receipt), Instant::now());
+        Held { holder: self.clone(), receipt, credit, on_drop: Action::Return }
+    }
+
+    /// Waits until all settlements so far are committed, or have failed for good.
+    pub fn flush(&self) -> impl Future<Output = ()> + Send + use<> {
+        let ((done, flushed), mut state) = (oneshot::channel(), self.0.0.state.locked());
+        if (state.is_settling || !state.pending.is_empty()) && !state.is_closed {
+            state.flushes.push(done);
+            self.0.0.changed.notify_one();
+        }
+        // The task signals by dropping the sender.
+        async { drop(flushed.await) }
+    }
+}
+
+impl Held {
+    /// Identifies the record and its lease.
+    #[must_use]
+    pub const fn receipt(&self) -> Receipt {
+        self.receipt
+    }
+
+    /// Notes that the client gets the record. From now on, dropping it counts as a failure.
+    pub fn mark_delivered(&mut self) {
+        self.on_drop = Action::Retry { delay_ms: Some(0), error: "the worker disconnected".into() };
+    }
+
+    /// Settles the record in the background.
+    pub fn settle(mut self, action: Action) {
+        if action == Action::Ack {
+            self.credit.clear();
+        }
+        self.on_drop = action;
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        let (shared, action) =
+            (&self.holder.0.0, std::mem::replace(&mut self.on_drop, Action::Return));
+        let (give_up_at, _credit) =
+            (Instant::now() + limits::QUEUE_TIMEOUT, std::mem::take(&mut self.credit));
+        let mut state = shared.state.locked();
+        state.held.remove(&key(&self.receipt));
+        state.pending.push(Pending { settlement: (self.receipt, action), give_up_at, _credit });
+        shared.changed.notify_one();
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.0.state.locked().is_closed = true;
+        self.0.changed.notify_one();
+    }
+}
+
+const fn key(receipt: &Receipt) -> (u32, i64, u64) {
+    (receipt.partition, receipt.offset, receipt.lease_id)
+}
+
+async fn run(queue: Target, shared: Arc<Shared>) {
+    let mut renew_at = Instant::now() + limits::HELD_RENEWAL;
+    loop {
+        drop(timeout_at(renew_at, shared.changed.notified()).await);
+        let renews = Instant::now() >= renew_at;
+        if renews {
+            renew_at = Instant::now() + limits::HELD_RENEWAL;
+        }
+        let Round { pending, flushes, settlements } = shared.state.locked().begin_round(renews);
+        let results = settle(&queue, &settlements, Instant::now() + ROUND_TIMEOUT).await;
+        let mut state = shared.state.locked();
+        let mut retried = Vec::new();
+        for (pending, result) in pending.into_iter().zip(&results) {
+            match result {
+                Err(error)
+                    if error.retriable
+                        && Instant::now() < pending.give_up_at
+                        && !queue.core.is_stopping() =>
+                {
+                    retried.push(pending);
+                }
+                Err(err) => debug!(queue = %queue.queue.name, %err, "cannot settle a record"),
+                Ok(_) => {}
+            }
+        }
+        for ((receipt, _), result) in settlements.iter().zip(&results) {
+            if result.as_ref().is_ok_and(|outcome| *outcome != SettleOutcome::Applied) {
+                state.held.remove(&key(receipt));
+            }
+        }
+        state.is_settling = false;
+        if !retried.is_empty() {
+            state.pending.splice(..0, retried);
+            state.flushes.extend(flushes);
+            shared.changed.notify_one();
+        } else if state.is_closed && state.pending.is_empty() {
+            return state.flushes.clear();
+        }
+    }
+}
+
+impl State {
+    fn begin_round(&mut self, renews: bool) -> Round {
+        let pending = std::mem::take(&mut self.pending);
+        self.is_settling = !pending.is_empty();
+        let mut settlements: Vec<_> = pending.iter().map(|it| it.settlement.clone()).collect();
+        if renews {
+            self.held.retain(|_, since| since.elapsed() < LEASE_MAX);
+            let lease_ms = limits::HELD_LEASE.as_millis() as u64;
+            settlements.extend(self.held.keys().map(|&(partition, offset, lease_id)| {
+                (Receipt { partition, offset, lease_id }, Action::Renew { lease_ms })
+            }));
+        }
+        Round { pending, flushes: std::mem::take(&mut self.flushes), settlements }
+    }
+}

@@ -1,0 +1,314 @@
+//! Writes records to a queue's partition for all of this broker's clients.
+//!
+//! One task per partition has one batch in flight, so batches grow with the load and records keep
+//! their order. It is an idempotent producer, so a retry after a failover writes nothing twice.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt, ready};
+use prost::Message;
+use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_proto::v1::produce_response::Result as Produced;
+use tidelog_proto::v1::{AppendUniqueOperation, InspectOperation, ProduceRequest, Record};
+use tidelog_types::batch::{Builder, Codec, NewRecord};
+use tidelog_types::partitioner::partition_for_key;
+use tidelog_types::{ErrorCode, ProducerEpoch, ProducerId, Timestamp, queue};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+use super::{ATTEMPT_TIMEOUT, Target, malformed};
+use crate::api::produce::{append, invalid_batch};
+use crate::cluster::Cluster;
+use crate::queues::{Overflow, Queue, deleted, header, number_header, set_header};
+use crate::{Core, Error, invalid, limits};
+
+/// The size at which a batch is full, unless the topic allows less.
+const BATCH_BYTES_TARGET: usize = 512 << 10;
+
+/// An upper bound on the bytes that a batch adds to one record, and to each of its headers.
+const RECORD_OVERHEAD_BYTES: usize = 96;
+const HEADER_OVERHEAD_BYTES: usize = 8;
+
+/// How long an unused publisher keeps its producer id.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Resolves to the partition and the offset of a record, once it is on disk at a quorum.
+pub(crate) type Published = BoxFuture<'static, Result<(u32, i64), Error>>;
+
+/// The producer id, epoch and base sequence of a batch.
+type Sequence = (ProducerId, ProducerEpoch, i32);
+
+/// A record that waits to be written.
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    record: Record,
+    deadline: Instant,
+    reply: oneshot::Sender<Result<i64, Error>>,
+}
+
+struct Publisher {
+    target: Target,
+    next: Option<Sequence>,
+}
+
+/// Queues a record behind the earlier ones of its partition. Waits while too many are queued.
+pub(crate) async fn publish(
+    core: &Arc<Core>,
+    cluster: &Arc<Cluster>,
+    queue: &Arc<Queue>,
+    mut record: Record,
+) -> Published {
+    if let Err(error) = check(&record, core.now()) {
+        return ready(Err(error)).boxed();
+    }
+    if queue.settings.dedup_window_ms.is_some() && header(&record, queue::ID).is_none() {
+        // The id makes this broker's own retries safe.
+        set_header(&mut record, queue::ID, core.env.random_uuid().simple().to_string());
+    }
+    let partitions =
+        cluster.machine().topic(queue.topic).map_or(1, |it| it.partitions.len() as u32);
+    // A repeated id must reach the partition that has the first one.
+    let partition = match record.key.as_ref().or_else(|| header(&record, queue::ID)) {
+        _ if partitions == 1 => 0,
+        Some(key) => partition_for_key(key, partitions),
+        None => ((core.env.node.entropy)() % u64::from(partitions)) as u32,
+    };
+    let target = Target {
+        core: Arc::clone(core),
+        cluster: Arc::clone(cluster),
+        queue: Arc::clone(queue),
+        partition,
+    };
+    let key = (queue.id, target.group());
+    let mailbox = core.queues.publishers.get_or_spawn(key, |records| run(target, records));
+    let ((reply, result), deadline) = (oneshot::channel(), Instant::now() + limits::QUEUE_TIMEOUT);
+    // If the task has ended, this drops `reply`.
+    drop(mailbox.send(Outgoing { record, deadline, reply }).await);
+    let stopping = || {
+        Error::new(ErrorCode::BrokerNotAvailable, "the broker is stopping").with_maybe_written(true)
+    };
+    result.map(move |result| Ok((partition, result.map_err(|_| stopping())??))).boxed()
+}
+
+fn check(record: &Record, now: Timestamp) -> Result<(), Error> {
+    let latest = now.0.saturating_add(queue::DELAY_MAX.as_millis() as i64);
+    let is_set = |name| header(record, name).is_some();
+    if is_set(queue::DELIVER_AT)
+        && number_header::<i64>(record, queue::DELIVER_AT).is_none_or(|due| due > latest)
+    {
+        let name = queue::DELIVER_AT;
+        return Err(invalid(format!(
+            "header {name} must be a time in milliseconds, at most 30 days ahead"
+        )));
+    }
+    if is_set(queue::TTL) && number_header::<u64>(record, queue::TTL).is_none() {
+        return Err(invalid(format!("header {} must be a number of milliseconds", queue::TTL)));
+    }
+    if header(record, queue::ID).is_some_and(|id| id.len() > limits::RECORD_ID_BYTES_MAX) {
+        return Err(invalid(format!(
+            "header {} has more than {} bytes",
+            queue::ID,
+            limits::RECORD_ID_BYTES_MAX
+        )));
+    }
+    Ok(())
+}
+
+async fn run(target: Target, mut records: mpsc::Receiver<Outgoing>) {
+    let (core, key) = (Arc::clone(&target.core), (target.queue.id, target.group()));
+    let mut publisher = Publisher { target, next: None };
+    let serve = async {
+        let mut waiting = Vec::new();
+        loop {
+            match timeout(
+                IDLE_TIMEOUT,
+                records.recv_many(&mut waiting, queue::RECORDS_PER_CALL_MAX),
+            )
+            .await
+            {
+                Ok(1..) => publisher.write_all(std::mem::take(&mut waiting)).await,
+                Err(_) if !core.queues.publishers.retire(&key, &records) => {}
+                _ => return,
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = core.stopped() => {}
+        () = serve => {}
+    }
+}
+
+impl Publisher {
+    async fn write_all(&mut self, waiting: Vec<Outgoing>) {
+        let machine = self.target.cluster.machine();
+        let Some(queue) = machine.queues().get(self.target.queue.id) else {
+            return fail(waiting, &deleted());
+        };
+        self.target.queue = Arc::clone(queue);
+        let allowed = machine.topic_config(queue.topic).map_or(0, |it| it.batch_bytes_max as usize);
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for outgoing in self.within_limits(waiting).await {
+            let record = &outgoing.record;
+            let size = record.encoded_len()
+                + RECORD_OVERHEAD_BYTES
+                + HEADER_OVERHEAD_BYTES * record.headers.len();
+            if bytes + size > allowed.min(BATCH_BYTES_TARGET) && !batch.is_empty() {
+                self.write_batch(std::mem::take(&mut batch)).await;
+                bytes = 0;
+            }
+            bytes += size;
+            batch.push(outgoing);
+        }
+        if !batch.is_empty() {
+            self.write_batch(batch).await;
+        }
+    }
+
+    /// Refuses the records that would make the queue too long, or delay too many records. Several
+    /// brokers can pass the check at once, so the limits are approximate.
+    async fn within_limits(&self, waiting: Vec<Outgoing>) -> Vec<Outgoing> {
+        let Queue { name, settings, .. } = &*self.target.queue;
+        let length_max = settings.length_max.filter(|_| settings.overflow == Overflow::Reject);
+        let is_delayed = |it: &Outgoing| header(&it.record, queue::DELIVER_AT).is_some();
+        if length_max.is_none() && !waiting.iter().any(is_delayed) {
+            return waiting;
+        }
+        let mut progress = match self.target.inspect(InspectOperation::default()).await {
+            Ok((progress, _)) => progress,
+            Err(error) => {
+                fail(waiting, &error.with_maybe_written(false));
+                return Vec::new();
+            }
+        };
+        let mut accepted = Vec::new();
+        for outgoing in waiting {
+            let (count, max, what) = match is_delayed(&outgoing) {
+                true => (&mut progress.delayed, limits::DELAYED_RECORDS_MAX, "delayed"),
+                false => (&mut progress.ready, length_max.unwrap_or(u64::MAX), "ready"),
+            };
+            *count += 1;
+            if *count <= max {
+                accepted.push(outgoing);
+            } else {
+                let message = format!("queue {name} is at its limit of {max} {what} records");
+                fail([outgoing], &Error::new(ErrorCode::QueueFull, message));
+            }
+        }
+        accepted
+    }
+
+    async fn write_batch(&mut self, batch: Vec<Outgoing>) {
+        match self.write(&batch).await {
+            Ok(offsets) => {
+                batch
+                    .into_iter()
+                    .zip(offsets)
+                    .for_each(|(it, offset)| drop(it.reply.send(Ok(offset))));
+            }
+            // The records belong to several clients, so an invalid one must fail alone.
+            Err(error) if batch.len() > 1 && !error.maybe_written && !error.retriable => {
+                for outgoing in batch {
+                    let written = self.write(std::slice::from_ref(&outgoing)).await;
+                    drop(outgoing.reply.send(written.map(|offsets| offsets[0])));
+                }
+            }
+            Err(error) => fail(batch, &error),
+        }
+    }
+
+    /// Returns one offset per record.
+    async fn write(&mut self, batch: &[Outgoing]) -> Result<Vec<i64>, Error> {
+        let deadline = batch.last().expect("a batch has records").deadline;
+        let records = batch.iter().map(|outgoing| &outgoing.record);
+        if self.target.queue.settings.dedup_window_ms.is_some() {
+            let records = records.map(|record| record.encode_to_vec().into()).collect();
+            let operation = Operation::AppendUnique(AppendUniqueOperation { records });
+            let offsets = self.target.call_until(operation, deadline).await?.results;
+            let offsets: Vec<_> = offsets.into_iter().map(u64::cast_signed).collect();
+            return if offsets.len() == batch.len() {
+                Ok(offsets)
+            } else {
+                Err(malformed("wrong count"))
+            };
+        }
+        loop {
+            // Any failure leaves `next` empty, because the partition may or may not expect it.
+            let known = self.next.take();
+            let sequence @ (id, epoch, base) = match known {
+                Some(sequence) => sequence,
+                None => self.new_producer().await?,
+            };
+            let encoded = encode_batch(records.clone(), Some(sequence), self.target.core.now())?;
+            match self.append(encoded, deadline).await {
+                Ok(first) => {
+                    self.next = base.checked_add(batch.len() as i32).map(|next| (id, epoch, next));
+                    return Ok((first..).take(batch.len()).collect());
+                }
+                Err(error) if known.is_some() && is_forgotten(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn new_producer(&self) -> Result<Sequence, Error> {
+        let Target { core, cluster, .. } = &self.target;
+        let id = cluster.producer_ids.take(cluster, &*core.env.node.entropy).await;
+        Ok((id.map_err(|error| error.with_maybe_written(false))?, ProducerEpoch(0), 0))
+    }
+
+    async fn append(&self, batch: Bytes, deadline: Instant) -> Result<i64, Error> {
+        let (target, group) = (&self.target, self.target.group());
+        let topic =
+            target.cluster.machine().topic(group.topic).ok_or_else(deleted)?.name.to_string();
+        let request = &ProduceRequest {
+            topic,
+            topic_id: group.topic.to_string(),
+            partition: target.partition,
+            batch,
+            timeout_ms: ATTEMPT_TIMEOUT.as_millis() as u32,
+            ..ProduceRequest::default()
+        };
+        let attempt = |leader| async move {
+            let Some(leader) = leader else {
+                let (session, batch) = (target.core.own_session(), request.batch.clone());
+                return append(&session, &target.cluster, group, batch, None, deadline).await;
+            };
+            match target.forward(leader, request, Duration::ZERO).await?.result {
+                Some(Produced::Appended(appended)) => Ok(appended),
+                Some(Produced::Error(error)) => Err(error),
+                None => Err(malformed("no result").with_maybe_written(true)),
+            }
+        };
+        Ok(target.retry(deadline, attempt).await?.base_offset)
+    }
+}
+
+/// Whether the partition no longer knows the producer, which can then start again.
+fn is_forgotten(error: &Error) -> bool {
+    matches!(error.error_code(), Ok(ErrorCode::UnknownProducerId | ErrorCode::OutOfOrderSequence))
+}
+
+fn fail(records: impl IntoIterator<Item = Outgoing>, error: &Error) {
+    records.into_iter().for_each(|outgoing| drop(outgoing.reply.send(Err(error.clone()))));
+}
+
+pub(in crate::queues) fn encode_batch<'a>(
+    records: impl Iterator<Item = &'a Record>,
+    sequence: Option<Sequence>,
+    now: Timestamp,
+) -> Result<Bytes, Error> {
+    let mut builder = Builder::new();
+    for record in records {
+        let headers: Vec<_> =
+            record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect();
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let timestamp = record.time_ms.map_or(now, Timestamp);
+        builder
+            .push(&NewRecord { key, value, headers: &headers, timestamp })
+            .map_err(invalid_batch)?;
+    }
+    builder.finish(Codec::None, sequence).map_err(invalid_batch)
+}

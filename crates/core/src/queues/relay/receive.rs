@@ -1,0 +1,155 @@
+//! Leases records from whichever partition has some.
+
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use prost::Message;
+use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_proto::v1::{LeaseOperation, QueueDelivery, Receipt, Record};
+use tidelog_types::Offset;
+use tokio::time::Instant;
+
+use super::{ATTEMPT_TIMEOUT, Target, malformed};
+use crate::{Error, limits};
+
+/// The most bytes of records in a response, apart from its first record.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// The same limit while the memory for consumers is exhausted.
+const RESPONSE_BYTES_MIN: usize = 16 << 10;
+
+/// How long a call waits for one partition while others may have records.
+const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a worker asks for. By default, that is one record without waiting.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ReceiveOptions {
+    /// The most records. 0 means 1.
+    pub records_max: usize,
+    /// How long to wait for a record.
+    pub wait: Duration,
+    /// How long the leases last. The default is the queue's setting.
+    pub lease_ms: Option<u64>,
+    /// Whether an ordered queue may deliver several records of one key at once. The worker must then
+    /// handle them in order.
+    pub key_runs: bool,
+    /// An id that the client repeats when it retries, so that it gets the same records.
+    pub attempt: Option<u64>,
+    /// The attached consumer that asks, or 0.
+    pub(crate) consumer: u64,
+}
+
+/// Returns the records of one of `targets`, with its index, or `None` after the wait.
+///
+/// With several targets, waiting and leasing are separate steps. Otherwise more than one of them
+/// could lease records for the same request.
+pub(crate) async fn receive(
+    targets: &[Target],
+    options: ReceiveOptions,
+) -> Result<Option<(usize, Vec<QueueDelivery>)>, Error> {
+    let until = Instant::now() + options.wait;
+    let found = |index, leased: Vec<QueueDelivery>| (!leased.is_empty()).then_some((index, leased));
+    let mut index = match targets {
+        [] => return Ok(None),
+        [only] => return Ok(found(0, lease(only, options, until + limits::QUEUE_TIMEOUT).await?)),
+        // Start at random, or the nearest leader would always win and the others would starve.
+        [any, ..] => ((any.core.env.node.entropy)() % targets.len() as u64) as usize,
+    };
+    let at_once = ReceiveOptions { wait: Duration::ZERO, ..options };
+    loop {
+        let target = &targets[index];
+        if target.leader().is_some_and(|leader| target.cluster.live_brokers().contains(&leader)) {
+            let leased = lease(target, at_once, Instant::now() + PARTITION_TIMEOUT).await;
+            if let Some(found) = found(index, leased.unwrap_or_default()) {
+                return Ok(Some(found));
+            }
+        }
+        match first_ready(targets, options, until).await? {
+            Some(ready) if Instant::now() < until + PARTITION_TIMEOUT => index = ready,
+            _ => return Ok(None),
+        }
+    }
+}
+
+/// Waits until one of the targets has a record that could be leased. Fails if none has, and one did
+/// not respond.
+async fn first_ready(
+    targets: &[Target],
+    options: ReceiveOptions,
+    until: Instant,
+) -> Result<Option<usize>, Error> {
+    let watch = |(index, target): (usize, &Target)| {
+        let target = target.clone();
+        let request = LeaseOperation {
+            lease: (target.core.env.node.entropy)(),
+            wait_ms: (until - Instant::now()).as_millis() as u32,
+            consumer: options.consumer,
+            ..LeaseOperation::default()
+        };
+        async move {
+            (index, target.call_until(Operation::Lease(request), until + ATTEMPT_TIMEOUT).await)
+        }
+    };
+    let mut watches: FuturesUnordered<_> = targets.iter().enumerate().map(watch).collect();
+    let mut outcome = Ok(None);
+    while let Some((index, response)) = watches.next().await {
+        match response {
+            Ok(response) if response.results.is_empty() => {}
+            Ok(_) => return Ok(Some(index)),
+            Err(error) if !error.retriable => return Err(error),
+            Err(error) => outcome = Err(error),
+        }
+    }
+    outcome
+}
+
+async fn lease(
+    target: &Target,
+    options: ReceiveOptions,
+    deadline: Instant,
+) -> Result<Vec<QueueDelivery>, Error> {
+    let id = options.attempt.unwrap_or_else(|| (target.core.env.node.entropy)());
+    let room = target.core.fetched.reserve_up_to(RESPONSE_BYTES_MAX, RESPONSE_BYTES_MIN).bytes();
+    let request = LeaseOperation {
+        lease: id,
+        max_records: options.records_max.max(1) as u32,
+        max_bytes: room as u32,
+        wait_ms: options.wait.as_millis() as u32,
+        lease_ms: options.lease_ms.unwrap_or(target.queue.settings.lease_ms),
+        key_runs: options.key_runs,
+        consumer: options.consumer,
+    };
+    // A client that names its attempt may already have the records from an earlier call.
+    let mut unclaimed = Unclaimed(options.attempt.is_none().then_some((target, id)));
+    let response = target.call_until(Operation::Lease(request), deadline).await?;
+    unclaimed.0 = None;
+    let deliveries = response.records.into_iter().map(|leased| {
+        let offset = Offset(leased.offset).to_wire();
+        Ok(QueueDelivery {
+            receipt: Some(Receipt { partition: target.partition, offset, lease_id: id }),
+            record: Some(Record::decode(leased.record).map_err(malformed)?),
+            delivery_count: leased.delivery_count,
+            failures: leased.failures,
+            first_delivery_time_ms: leased.first_delivery_time_ms,
+        })
+    });
+    deliveries.collect()
+}
+
+/// Returns a lease's records to their queue if the call is cancelled or fails, because the response
+/// may have been on its way. If that fails too, the lease times out.
+struct Unclaimed<'a>(Option<(&'a Target, u64)>);
+
+impl Drop for Unclaimed<'_> {
+    fn drop(&mut self) {
+        if let (Some((target, lease)), Ok(runtime)) =
+            (self.0, tokio::runtime::Handle::try_current())
+        {
+            let (target, deadline) = (target.clone(), Instant::now() + ATTEMPT_TIMEOUT);
+            runtime.spawn(async move {
+                drop(target.call_until(Operation::Abandon(lease), deadline).await)
+            });
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! A partition's part in queues: replicates the leader's changes to their tables.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use tidelog_state::queue::{Command, TableChange, Tables};
+use tidelog_types::Offset;
+
+use super::Partition;
+use super::sequencing::requests::ProposeError;
+
+impl Partition {
+    /// Whether the applied state has the table of any queue.
+    #[must_use]
+    pub fn has_queues(&self) -> bool {
+        self.has_queues.load(Ordering::Relaxed)
+    }
+
+    /// The applied tables. Drop them soon: the next change copies them while they are shared.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotLeader`] if the replica has stopped.
+    pub async fn queue_tables(&self) -> Result<Arc<Tables>, ProposeError> {
+        let tables = self.replica.raft.with_state_machine(|applier| {
+            let state = applier.machine.partition().expect("a partition has a partition machine");
+            Box::pin(std::future::ready(Arc::clone(state.queues())))
+        });
+        tables.await.map_err(|_| ProposeError::NotLeader { hint: None })
+    }
+
+    /// Replicates changes that were computed from the tables at `revision`. Leader only. A nearly
+    /// full disk does not reject them, so that queues can still be drained.
+    ///
+    /// # Errors
+    /// See [`ProposeError`]. It is `Retry` if the tables are at another revision.
+    pub async fn change_queues(
+        &self,
+        revision: u64,
+        changes: Vec<TableChange>,
+    ) -> Result<(), ProposeError> {
+        self.replicate(Command::Change { revision, changes }.encode()).await
+    }
+
+    /// Advances the log start offset to `to` for retention, but keeps the records that a queue
+    /// retains.
+    pub(super) async fn trim_finished(&self, to: Offset) -> Result<(), ProposeError> {
+        if !self.has_queues() {
+            return self.trim(to).await;
+        }
+        let retained = self.queue_tables().await?.retained_from();
+        let log_start = self.progress.borrow().log_start;
+        if to > log_start && retained.is_some_and(|retained| retained <= log_start) {
+            return Ok(());
+        }
+        // The state machine applies the limit, because a queue may move back before it does.
+        self.replicate(Command::Retain { to }.encode()).await
+    }
+}

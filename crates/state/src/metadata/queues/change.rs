@@ -1,0 +1,232 @@
+//! The changes to queues and exchanges. Each is safe to propose again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tidelog_types::{BrokerId, ErrorCode, GroupName, Timestamp, TopicId};
+
+use super::exchange::is_worth_storing;
+use super::{BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, QUEUES_MAX, QueueTables};
+use crate::metadata::{Change, Command, Machine, Outcome, Rejection, Reply};
+use crate::queue::{QUEUES_PER_TOPIC_MAX, QualifiedName, Queue, QueueId, QueueSettings};
+
+/// A change to the queues or exchanges.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum QueueChange {
+    /// Creates a queue, and its topic if one is given. It does nothing if the name is taken, so the
+    /// proposer must compare the resulting queue with the one that it asked for.
+    Create(Box<Queue>, Option<NewQueueTopic>),
+    /// Replaces a queue's settings.
+    Configure(QueueId, Box<QueueSettings>),
+    /// Deletes a queue. It also deletes a topic that the queue owns, unless another queue uses it.
+    Delete(QueueId),
+    /// Creates an exchange without bindings. It does nothing if the name is taken.
+    CreateExchange(QualifiedName, Exchange),
+    /// Deletes an exchange, and the bindings from and to it.
+    DeleteExchange(QualifiedName),
+    /// Adds a binding to an exchange.
+    Bind(QualifiedName, Binding),
+    /// Removes a binding from an exchange.
+    Unbind(QualifiedName, Binding),
+    /// Replaces the configs of a Kafka share group.
+    ConfigureShareGroup(GroupName, BTreeMap<String, String>),
+}
+
+/// The topic of a new queue. The fields are those of [`Command::CreateTopic`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewQueueTopic {
+    /// The topic's name.
+    pub name: String,
+    /// The number of partitions, or `None` for the default.
+    pub partitions: Option<u32>,
+    /// The number of replicas per partition, or `None` for the default.
+    pub replication_factor: Option<u32>,
+    /// Config overrides.
+    pub configs: Vec<(String, String)>,
+    /// The random starting position for placement.
+    pub rotation: u32,
+    /// The brokers that the proposer cannot reach.
+    pub unreachable: Vec<BrokerId>,
+}
+
+impl Machine {
+    /// The queues and exchanges. The pointer changes whenever they do.
+    #[must_use]
+    pub const fn queues(&self) -> &Arc<QueueTables> {
+        &self.queues
+    }
+
+    pub(in crate::metadata) fn change_queues(
+        &mut self,
+        change: &QueueChange,
+        now: Timestamp,
+        changes: &mut Vec<Change>,
+    ) -> Reply {
+        match change {
+            QueueChange::Create(queue, topic) => {
+                self.create_queue(queue, topic.as_ref(), now, changes)?;
+            }
+            QueueChange::Delete(id) => self.delete_queue(*id, changes)?,
+            QueueChange::Configure(id, settings) => self.queues_mut().configure(*id, settings)?,
+            QueueChange::CreateExchange(name, new) => {
+                self.queues_mut().create_exchange(name, new)?
+            }
+            QueueChange::DeleteExchange(name) => self.queues_mut().remove_exchange(name),
+            QueueChange::Bind(name, binding) => self.queues_mut().bind(name, binding)?,
+            QueueChange::Unbind(name, binding) => self.queues_mut().unbind(name, binding),
+            QueueChange::ConfigureShareGroup(group, configs) => {
+                self.queues_mut().configure_share_group(group, configs)?;
+            }
+        }
+        Ok(Outcome::ConfigsSet)
+    }
+
+    /// Removes the queues of a deleted topic.
+    pub(in crate::metadata) fn remove_queues_on(&mut self, topic: TopicId) {
+        let ids: Vec<_> = self.queues.on_topic(topic).map(|queue| queue.id).collect();
+        ids.into_iter().for_each(|id| self.queues_mut().remove(id));
+    }
+
+    fn queues_mut(&mut self) -> &mut QueueTables {
+        Arc::make_mut(&mut self.queues)
+    }
+
+    fn create_queue(
+        &mut self,
+        queue: &Queue,
+        new_topic: Option<&NewQueueTopic>,
+        now: Timestamp,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Rejection> {
+        if self.queues.named(&queue.name).is_some() {
+            return Ok(());
+        }
+        below(self.queues.queues.len(), QUEUES_MAX, "the cluster", "queues")?;
+        let on_topic = self.queues.on_topic(queue.topic).count();
+        below(on_topic, QUEUES_PER_TOPIC_MAX, "the topic", "queues")?;
+        if let Some(topic) = new_topic {
+            self.create_topic(&topic.command(queue.topic), now, changes)?;
+        }
+        let queue = Queue {
+            id: QueueId(self.applied.expect("a command is being applied").index.0),
+            owns_topic: new_topic.is_some(),
+            initial_partitions: self.changeable_topic(queue.topic)?.partitions.len() as u32,
+            created: now,
+            ..queue.clone()
+        };
+        self.queues_mut().insert(queue);
+        Ok(())
+    }
+
+    fn delete_queue(&mut self, id: QueueId, changes: &mut Vec<Change>) -> Result<(), Rejection> {
+        let Some(queue) = self.queues.get(id).cloned() else { return Ok(()) };
+        if queue.owns_topic && self.queues.on_topic(queue.topic).count() == 1 {
+            self.delete_topic(queue.topic, changes)?;
+        }
+        self.queues_mut().remove(id);
+        Ok(())
+    }
+}
+
+impl QueueTables {
+    fn configure(&mut self, id: QueueId, settings: &QueueSettings) -> Result<(), Rejection> {
+        let queue = self.queues.get_mut(&id).ok_or_else(|| not_found("the queue was deleted"))?;
+        if settings.ordered != queue.settings.ordered {
+            let message = format!("cannot change whether queue {} is ordered", queue.name);
+            return Err(Rejection::new(ErrorCode::InvalidConfig, message));
+        }
+        Arc::make_mut(queue).settings = settings.clone();
+        Ok(())
+    }
+
+    fn create_exchange(&mut self, name: &QualifiedName, new: &Exchange) -> Result<(), Rejection> {
+        if self.exchange(name).is_none() {
+            below(self.exchanges.len(), EXCHANGES_MAX, "the cluster", "exchanges")?;
+            let exchange = Exchange { bindings: [].into(), ..new.clone() };
+            self.exchanges.insert(name.clone(), Arc::new(exchange));
+        }
+        Ok(())
+    }
+
+    fn bind(&mut self, name: &QualifiedName, binding: &Binding) -> Result<(), Rejection> {
+        let find = |name: &QualifiedName| {
+            self.exchange(name).ok_or_else(|| not_found(&format!("exchange {name} does not exist")))
+        };
+        let exchange = find(name)?;
+        match &binding.destination {
+            Destination::Exchange(other) => drop(find(&name.sibling(other))?),
+            Destination::Queue(id) => {
+                let queue = self.get(*id).filter(|queue| queue.name.namespace == name.namespace);
+                queue.ok_or_else(|| not_found("the queue was deleted"))?;
+            }
+        }
+        if !exchange.bindings.contains(binding) {
+            below(self.bindings(), BINDINGS_MAX, "the cluster", "bindings")?;
+            let stored = self.exchanges.entry(name.clone()).or_insert(exchange);
+            Arc::make_mut(stored).bindings.insert(binding.clone());
+        }
+        Ok(())
+    }
+
+    fn unbind(&mut self, name: &QualifiedName, binding: &Binding) {
+        let Some(exchange) = self.exchanges.get_mut(name) else { return };
+        if !Arc::make_mut(exchange).bindings.remove(binding) || is_worth_storing(name, exchange) {
+            return;
+        }
+        if exchange.auto_delete {
+            self.remove_exchange(name);
+        } else {
+            self.exchanges.remove(name);
+        }
+    }
+
+    fn configure_share_group(
+        &mut self,
+        group: &GroupName,
+        configs: &BTreeMap<String, String>,
+    ) -> Result<(), Rejection> {
+        if configs.is_empty() {
+            self.share_groups.remove(group);
+            return Ok(());
+        }
+        if !self.share_groups.contains_key(group) {
+            let count = self.share_groups.len();
+            below(count, EXCHANGES_MAX, "the cluster", "share groups with configs")?;
+        }
+        self.share_groups.insert(group.clone(), configs.clone());
+        Ok(())
+    }
+}
+
+impl NewQueueTopic {
+    /// The command that creates only the topic.
+    #[must_use]
+    pub fn command(&self, id: TopicId) -> Command {
+        let Self { name, partitions, replication_factor, configs, rotation, unreachable } =
+            self.clone();
+        let topic = id;
+        Command::CreateTopic {
+            topic,
+            name,
+            partitions,
+            replication_factor,
+            configs,
+            rotation,
+            unreachable,
+        }
+    }
+}
+
+fn below(count: usize, max: usize, holder: &str, what: &str) -> Result<(), Rejection> {
+    if count < max {
+        return Ok(());
+    }
+    let message = format!("{holder} is at its limit of {max} {what}");
+    Err(Rejection::new(ErrorCode::InvalidRequest, message))
+}
+
+fn not_found(message: &str) -> Rejection {
+    Rejection::new(ErrorCode::ResourceNotFound, message)
+}

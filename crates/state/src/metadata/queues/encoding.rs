@@ -1,0 +1,176 @@
+//! The format of the changes to queues, and of their tables in a snapshot. Queues, names and
+//! settings are described in `queue/definition_encoding.rs`.
+//!
+//! ```text
+//! change    tag u8 | fields in the order of the enum
+//!             1 create     2 configure     3 delete     4 create exchange   5 delete exchange
+//!             6 bind       7 unbind        8 configure share group
+//! topic     name text | partitions option u32 | replication_factor option u32
+//!           | configs list of (text, text) | rotation u32 | unreachable list of u32
+//! exchange  kind u8 | durable u8 | auto_delete u8 | internal u8 | alternate option text
+//!           | list of bindings, ascending
+//! binding   routing_key text | 0 and a queue u64, or 1 and an exchange text | matches_any u8
+//!           | list of (name text, value option bytes), by name
+//! tables    list of queues, by id | list of (name, exchange), by name
+//!           | list of (group text, list of (text, text)), by group
+//! ```
+
+use std::sync::Arc;
+
+use tidelog_types::BrokerId;
+
+use super::{
+    Binding, Destination, Exchange, ExchangeKind, HeaderMatch, NewQueueTopic, QueueChange,
+    QueueTables,
+};
+use crate::DecodeError;
+use crate::codec::{Reader, Writer};
+use crate::queue::{Queue, QueueId, QueueSettings, read_name, read_pairs, write_name, write_pairs};
+
+const KINDS: [ExchangeKind; 4] =
+    [ExchangeKind::Direct, ExchangeKind::Fanout, ExchangeKind::Topic, ExchangeKind::Headers];
+
+impl QueueChange {
+    pub(in crate::metadata) fn write(&self, writer: &mut Writer) {
+        match self {
+            Self::Create(queue, topic) => {
+                queue.write(writer.tag(1));
+                writer.option(topic.as_ref(), write_topic);
+            }
+            Self::Configure(id, settings) => {
+                writer.tag(2).u64(id.0);
+                settings.write(writer);
+            }
+            Self::Delete(id) => writer.tag(3).u64(id.0),
+            Self::CreateExchange(name, exchange) => {
+                write_name(writer.tag(4), name);
+                write_exchange(writer, exchange);
+            }
+            Self::DeleteExchange(name) => write_name(writer.tag(5), name),
+            Self::Bind(name, binding) => {
+                write_name(writer.tag(6), name);
+                write_binding(writer, binding);
+            }
+            Self::Unbind(name, binding) => {
+                write_name(writer.tag(7), name);
+                write_binding(writer, binding);
+            }
+            Self::ConfigureShareGroup(group, configs) => {
+                writer.tag(8).text(group.as_str());
+                write_pairs(writer, configs);
+            }
+        }
+    }
+
+    pub(in crate::metadata) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(match reader.u8()? {
+            1 => Self::Create(Box::new(Queue::read(reader)?), reader.option(read_topic)?),
+            2 => Self::Configure(QueueId(reader.u64()?), Box::new(QueueSettings::read(reader)?)),
+            3 => Self::Delete(QueueId(reader.u64()?)),
+            4 => Self::CreateExchange(read_name(reader)?, read_exchange(reader)?),
+            5 => Self::DeleteExchange(read_name(reader)?),
+            6 => Self::Bind(read_name(reader)?, read_binding(reader)?),
+            7 => Self::Unbind(read_name(reader)?, read_binding(reader)?),
+            8 => Self::ConfigureShareGroup(reader.parse()?, read_pairs(reader)?),
+            _ => return Err(reader.malformed()),
+        })
+    }
+}
+
+impl QueueTables {
+    pub(in crate::metadata) fn write(&self, writer: &mut Writer) {
+        writer.list(self.queues.values(), |writer, queue| queue.write(writer));
+        writer.list(self.exchanges.iter(), |writer, (name, exchange)| {
+            write_name(writer, name);
+            write_exchange(writer, exchange);
+        });
+        writer.list(self.share_groups.iter(), |writer, (group, configs)| {
+            writer.text(group.as_str());
+            write_pairs(writer, configs);
+        });
+    }
+
+    pub(in crate::metadata) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let queues = reader.ascending_by_key(|reader| Queue::read(reader).map(|it| (it.id, it)))?;
+        let exchanges = reader.ascending_by_key(|reader| {
+            Ok((read_name(reader)?, Arc::new(read_exchange(reader)?)))
+        })?;
+        let share_groups =
+            reader.ascending_by_key(|reader| Ok((reader.parse()?, read_pairs(reader)?)))?;
+        let mut tables = Self { exchanges, share_groups, ..Self::default() };
+        queues.into_values().for_each(|queue| tables.insert(queue));
+        let is_valid = tables.names.len() == tables.queues.len() && !tables.is_empty();
+        if is_valid { Ok(tables) } else { Err(reader.malformed()) }
+    }
+}
+
+fn write_topic(writer: &mut Writer, topic: &NewQueueTopic) {
+    writer.text(&topic.name);
+    writer.option(topic.partitions, Writer::u32);
+    writer.option(topic.replication_factor, Writer::u32);
+    writer.list(topic.configs.iter(), |writer, (key, value)| {
+        writer.text(key);
+        writer.text(value);
+    });
+    writer.u32(topic.rotation);
+    writer.list(topic.unreachable.iter(), |writer, broker| writer.u32(broker.0));
+}
+
+fn read_topic(reader: &mut Reader<'_>) -> Result<NewQueueTopic, DecodeError> {
+    Ok(NewQueueTopic {
+        name: reader.text()?,
+        partitions: reader.option(Reader::u32)?,
+        replication_factor: reader.option(Reader::u32)?,
+        configs: reader.list(|reader| Ok((reader.text()?, reader.text()?)))?,
+        rotation: reader.u32()?,
+        unreachable: reader.list(|reader| reader.u32().map(BrokerId))?,
+    })
+}
+
+fn write_exchange(writer: &mut Writer, exchange: &Exchange) {
+    writer.u8(exchange.kind as u8);
+    writer.flag(exchange.durable);
+    writer.flag(exchange.auto_delete);
+    writer.flag(exchange.internal);
+    writer.option(exchange.alternate.as_deref(), Writer::text);
+    writer.list(exchange.bindings.iter(), write_binding);
+}
+
+fn read_exchange(reader: &mut Reader<'_>) -> Result<Exchange, DecodeError> {
+    Ok(Exchange {
+        kind: *KINDS.get(usize::from(reader.u8()?)).ok_or_else(|| reader.malformed())?,
+        durable: reader.flag()?,
+        auto_delete: reader.flag()?,
+        internal: reader.flag()?,
+        alternate: reader.option(Reader::text)?,
+        bindings: reader.ascending(read_binding)?,
+    })
+}
+
+fn write_binding(writer: &mut Writer, binding: &Binding) {
+    writer.text(&binding.routing_key);
+    match &binding.destination {
+        Destination::Queue(id) => writer.tag(0).u64(id.0),
+        Destination::Exchange(name) => writer.tag(1).text(name),
+    }
+    writer.flag(binding.header_match == HeaderMatch::Any);
+    writer.list(binding.headers.iter(), |writer, (name, value)| {
+        writer.text(name);
+        writer.option(value.as_deref(), Writer::blob);
+    });
+}
+
+fn read_binding(reader: &mut Reader<'_>) -> Result<Binding, DecodeError> {
+    Ok(Binding {
+        routing_key: reader.text()?,
+        destination: match reader.u8()? {
+            0 => Destination::Queue(QueueId(reader.u64()?)),
+            1 => Destination::Exchange(reader.text()?),
+            _ => return Err(reader.malformed()),
+        },
+        header_match: if reader.flag()? { HeaderMatch::Any } else { HeaderMatch::All },
+        headers: reader.ascending_by_key(|reader| {
+            Ok((reader.text()?, reader.option(|reader| reader.blob().map(<[u8]>::to_vec))?))
+        })?,
+    })
+}

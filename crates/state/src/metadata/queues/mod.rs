@@ -1,0 +1,94 @@
+//! The definitions of queues, and the exchanges that route records to them.
+//!
+//! `change` applies the commands, `exchange` routes, and `encoding` has the formats.
+
+mod change;
+mod encoding;
+mod exchange;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tidelog_types::{GroupName, TopicId};
+
+pub use self::change::{NewQueueTopic, QueueChange};
+pub use self::exchange::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch, RoutedHeader};
+use crate::queue::{QualifiedName, Queue, QueueId};
+
+/// The most queues in a cluster.
+pub const QUEUES_MAX: usize = 100_000;
+
+/// The most exchanges in a cluster. It also limits the share groups that have configs.
+pub const EXCHANGES_MAX: usize = 10_000;
+
+/// The most bindings in a cluster.
+pub const BINDINGS_MAX: usize = 100_000;
+
+/// All queues, exchanges and share group configs.
+///
+/// Invariants:
+/// - `names` and `topics` index exactly the queues.
+/// - The topic of each queue is live, and the destination of each binding exists.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueueTables {
+    queues: BTreeMap<QueueId, Arc<Queue>>,
+    names: BTreeMap<QualifiedName, QueueId>,
+    topics: BTreeSet<(TopicId, QueueId)>,
+    exchanges: BTreeMap<QualifiedName, Arc<Exchange>>,
+    share_groups: BTreeMap<GroupName, BTreeMap<String, String>>,
+}
+
+impl QueueTables {
+    /// Whether nothing is defined.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.queues.is_empty() && self.exchanges.is_empty() && self.share_groups.is_empty()
+    }
+
+    /// Looks up a queue by id.
+    #[must_use]
+    pub fn get(&self, id: QueueId) -> Option<&Arc<Queue>> {
+        self.queues.get(&id)
+    }
+
+    /// Looks up a queue by name.
+    #[must_use]
+    pub fn named(&self, name: &QualifiedName) -> Option<&Arc<Queue>> {
+        self.names.get(name).map(|id| &self.queues[id])
+    }
+
+    /// The queues from `first` on, sorted by namespace and name.
+    pub fn from_name(&self, first: &QualifiedName) -> impl Iterator<Item = &Arc<Queue>> + use<'_> {
+        self.names.range(first.clone()..).map(|(_, id)| &self.queues[id])
+    }
+
+    /// All queues, oldest first.
+    pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<Queue>> {
+        self.queues.values()
+    }
+
+    /// The queues on a topic, oldest first.
+    pub fn on_topic(&self, topic: TopicId) -> impl Iterator<Item = &Arc<Queue>> {
+        let all = (topic, QueueId(0))..=(topic, QueueId(u64::MAX));
+        self.topics.range(all).map(|(_, id)| &self.queues[id])
+    }
+
+    /// The configs that are set for a Kafka share group.
+    #[must_use]
+    pub fn share_group_configs(&self, group: &str) -> Option<&BTreeMap<String, String>> {
+        self.share_groups.get(group)
+    }
+
+    fn insert(&mut self, queue: Queue) {
+        self.names.insert(queue.name.clone(), queue.id);
+        self.topics.insert((queue.topic, queue.id));
+        self.queues.insert(queue.id, Arc::new(queue));
+    }
+
+    fn remove(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.remove(&id) else { return };
+        self.names.remove(&queue.name);
+        self.topics.remove(&(queue.topic, id));
+        self.remove_bindings_to(&queue.name.namespace, &Destination::Queue(id));
+    }
+}

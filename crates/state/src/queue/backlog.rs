@@ -1,0 +1,324 @@
+//! The leader's working copy of one queue's table. `settle` has the rules for ending a lease.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tidelog_types::{Offset, Timestamp};
+
+use super::index::Index;
+use super::{DeathReason, Entry, EntryState, LeaseId, Queue, Table, TableChange};
+
+/// How long a new leader waits before it expires a lease. Workers could not renew their leases
+/// while the partition had no leader.
+const FAILOVER_GRACE_MS: u64 = 5_000;
+
+/// The most timers that fire in one call, which bounds the size of a command.
+const TIMERS_PER_CALL_MAX: usize = 4_096;
+
+/// One queue's unfinished records in a partition, and the changes that are not replicated yet.
+///
+/// Invariants:
+/// - Applying all results of [`Backlog::take_change`] to the initial table gives `table`.
+/// - A record has at most one lease.
+/// - In an ordered queue, the leased records of a key have one lease id. A lease starts at the key's
+///   oldest unfinished record.
+#[derive(Debug)]
+pub struct Backlog {
+    pub(super) queue: Arc<Queue>,
+    pub(super) table: Table,
+    pub(super) index: Index,
+    leases_expire_from: Timestamp,
+    changed: BTreeSet<Offset>,
+    is_cleared: bool,
+    is_changed: bool,
+}
+
+/// What a queue needs to know about a record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordInfo {
+    /// The record's offset.
+    pub offset: Offset,
+    /// Its timestamp.
+    pub timestamp: Timestamp,
+    /// A hash of its key, if it has one.
+    pub key: Option<u32>,
+    /// When it may be delivered, if it is delayed.
+    pub due: Option<Timestamp>,
+    /// Its own TTL.
+    pub ttl_ms: Option<u64>,
+}
+
+/// The number of entries in each state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counts {
+    /// Records that wait for a worker.
+    pub available: usize,
+    /// Records that a worker has.
+    pub leased: usize,
+    /// Records that are delayed.
+    pub waiting: usize,
+    /// Records whose dead letter is not confirmed yet.
+    pub dying: usize,
+}
+
+impl Backlog {
+    /// Continues from a replicated table.
+    #[must_use]
+    pub fn resume(queue: Arc<Queue>, table: Table, now: Timestamp) -> Self {
+        let mut index = Index::default();
+        table.entries.iter().for_each(|(offset, entry)| index.insert(*offset, entry));
+        let leases_expire_from = after(now, FAILOVER_GRACE_MS);
+        let changed = BTreeSet::new();
+        Self {
+            queue,
+            table,
+            index,
+            leases_expire_from,
+            changed,
+            is_cleared: false,
+            is_changed: false,
+        }
+    }
+
+    /// Starts a queue that has no table in the partition yet.
+    #[must_use]
+    pub fn start(queue: Arc<Queue>, cursor: Offset) -> Self {
+        let table = Table::new(cursor, queue.owns_topic);
+        Self { is_changed: true, ..Self::resume(queue, table, Timestamp(i64::MIN)) }
+    }
+
+    /// The queue's definition.
+    #[must_use]
+    pub const fn queue(&self) -> &Arc<Queue> {
+        &self.queue
+    }
+
+    /// Applies new settings from now on.
+    pub fn set_queue(&mut self, queue: Arc<Queue>) {
+        assert_eq!(queue.id, self.queue.id, "a backlog belongs to one queue");
+        self.queue = queue;
+    }
+
+    /// The table, with all changes so far.
+    #[must_use]
+    pub const fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// Counts the entries.
+    #[must_use]
+    pub fn counts(&self) -> Counts {
+        let Index { available, leases, due, dying, .. } = &self.index;
+        let (available, leased) = (available.len(), leases.len());
+        Counts { available, leased, waiting: due.len(), dying: dying.len() }
+    }
+
+    /// The number of entries that the next command will hold.
+    #[must_use]
+    pub fn changed_entries(&self) -> usize {
+        self.changed.len()
+    }
+
+    /// Returns the changes since the last call, if there are any.
+    pub fn take_change(&mut self) -> Option<TableChange> {
+        std::mem::take(&mut self.is_changed).then(|| TableChange::Update {
+            queue: self.queue.id,
+            cursor: self.table.cursor,
+            retains: self.table.retains,
+            has_had_consumer: self.table.has_had_consumer,
+            clears: std::mem::take(&mut self.is_cleared),
+            entries: std::mem::take(&mut self.changed)
+                .into_iter()
+                .map(|offset| (offset, self.table.entries.get(&offset).cloned()))
+                .collect(),
+        })
+    }
+
+    /// Records that a consumer has attached.
+    pub fn note_consumer(&mut self) {
+        self.is_changed |= !std::mem::replace(&mut self.table.has_had_consumer, true);
+    }
+
+    /// When `record` expires, if it does. A TTL counts from the due time, so that a delayed record
+    /// cannot expire before its first delivery.
+    #[must_use]
+    pub fn expiry_of(&self, record: &RecordInfo) -> Option<Timestamp> {
+        let ttl = record.ttl_ms.into_iter().chain(self.queue.settings.ttl_ms).min()?;
+        Some(after(record.due.map_or(record.timestamp, |due| due.max(record.timestamp)), ttl))
+    }
+
+    /// Moves the cursor past `record`, and gives it an entry. The caller skips nothing but offsets
+    /// that have no record for this queue.
+    pub fn admit(&mut self, record: &RecordInfo, now: Timestamp) {
+        assert!(record.offset >= self.table.cursor, "a record is admitted once");
+        self.skip_to(record.offset.plus(1));
+        self.set(record.offset, Some(self.new_entry(record, now)));
+    }
+
+    /// Moves the cursor past offsets that have no record for this queue.
+    pub fn skip_to(&mut self, offset: Offset) {
+        self.is_changed |= offset > self.table.cursor;
+        self.table.cursor = self.table.cursor.max(offset);
+    }
+
+    /// Makes a finished record unfinished again, as if it had just been written.
+    pub fn revive(&mut self, record: &RecordInfo, now: Timestamp) {
+        if record.offset < self.table.cursor && !self.table.entries.contains_key(&record.offset) {
+            let record = RecordInfo { timestamp: now, due: None, ..*record };
+            self.set(record.offset, Some(self.new_entry(&record, now)));
+        }
+    }
+
+    /// The records that can be leased now, oldest first.
+    pub fn leasable(&self) -> impl ExactSizeIterator<Item = Offset> {
+        self.index.leasable.iter().copied()
+    }
+
+    /// The record after `offset` with the same key, if it may join the lease of `offset`.
+    #[must_use]
+    pub fn next_of_key(&self, offset: Offset) -> Option<Offset> {
+        let next = self.index.next_of_key(self.table.entries.get(&offset)?.key?, offset);
+        next.filter(|next| self.index.available.contains(next))
+    }
+
+    /// Whether a record has failed so often that it should be leased alone. If it crashes its
+    /// worker, it would otherwise use up the attempts of the records that are leased with it.
+    #[must_use]
+    pub fn is_suspect(&self, offset: Offset) -> bool {
+        let failures = self.table.entries.get(&offset).map_or(0, |entry| entry.failures);
+        self.queue
+            .settings
+            .delivery_limit
+            .is_some_and(|limit| u64::from(failures) >= (limit / 2).max(2))
+    }
+
+    /// Leases an available record for `duration_ms`.
+    pub fn lease(&mut self, offset: Offset, lease: LeaseId, duration_ms: u64, now: Timestamp) {
+        let mut entry = self.table.entries[&offset].clone();
+        assert_eq!(entry.state, EntryState::Available, "a record has at most one lease");
+        if entry.deliveries == 0 {
+            entry.first_delivered = now;
+        }
+        entry.deliveries = entry.deliveries.saturating_add(1);
+        (entry.lease, entry.state) = (lease, EntryState::Leased(after(now, duration_ms)));
+        self.set(offset, Some(entry));
+    }
+
+    /// The records that are leased under `lease`, oldest first.
+    pub fn leased_under(&self, lease: LeaseId) -> impl Iterator<Item = Offset> {
+        let all = (lease, Offset::ZERO)..=(lease, Offset(u64::MAX));
+        self.index.leases.range(all).map(|(_, offset)| *offset)
+    }
+
+    /// The records whose dead letter is not confirmed yet, oldest first.
+    pub fn dying(&self) -> impl Iterator<Item = Offset> {
+        self.index.dying.iter().copied()
+    }
+
+    /// Finishes a record whose dead letter is written, or that is no longer in the log.
+    pub fn finish(&mut self, offset: Offset) {
+        if self.table.entries.contains_key(&offset) {
+            self.set(offset, None);
+        }
+    }
+
+    /// Dead-letters the oldest available record, because the queue is too long. Returns whether
+    /// there was one.
+    pub fn drop_head(&mut self, now: Timestamp) -> bool {
+        let head = self.index.available.first().copied();
+        head.inspect(|head| self.give_up(*head, DeathReason::MaxLength, now)).is_some()
+    }
+
+    /// Ends the leases, delays and TTLs that have passed. A record is deliverable in the
+    /// millisecond in which it expires.
+    pub fn fire_timers(&mut self, now: Timestamp) {
+        let first_until = |timers: &BTreeSet<(Timestamp, Offset)>, until: Timestamp| {
+            timers.first().filter(|(time, _)| *time <= until).map(|(_, offset)| *offset)
+        };
+        for _ in 0..TIMERS_PER_CALL_MAX {
+            let timed_out = first_until(&self.index.deadlines, now);
+            if let Some(offset) = timed_out.filter(|_| now >= self.leases_expire_from) {
+                self.time_out(offset, now);
+            } else if let Some(offset) = first_until(&self.index.due, now) {
+                let entry = self.table.entries[&offset].clone();
+                self.set(offset, Some(Entry { state: EntryState::Available, ..entry }));
+            } else if let Some(offset) = first_until(&self.index.expiries, Timestamp(now.0 - 1)) {
+                self.give_up(offset, DeathReason::Expired, now);
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// When [`Backlog::fire_timers`] next has something to do.
+    #[must_use]
+    pub fn next_timer(&self) -> Option<Timestamp> {
+        let first = |timers: &BTreeSet<(Timestamp, Offset)>| timers.first().map(|(time, _)| *time);
+        let deadline = first(&self.index.deadlines).map(|time| time.max(self.leases_expire_from));
+        let expiry = first(&self.index.expiries).map(|time| after(time, 1));
+        [deadline, first(&self.index.due), expiry].into_iter().flatten().min()
+    }
+
+    /// Forgets the records below `log_start`, and returns how many of them were unfinished.
+    pub fn trim(&mut self, log_start: Offset) -> u64 {
+        let gone: Vec<_> = self.table.entries.range(..log_start).map(|(at, _)| *at).collect();
+        let unread = log_start.0.saturating_sub(self.table.cursor.0);
+        gone.iter().for_each(|offset| self.set(*offset, None));
+        self.skip_to(log_start);
+        gone.len() as u64 + unread
+    }
+
+    /// Finishes all records below `end` that are ready or delayed, and returns their number.
+    pub fn purge(&mut self, end: Offset) -> u64 {
+        let Counts { available, waiting, .. } = self.counts();
+        let purged = (available + waiting) as u64 + end.0.saturating_sub(self.table.cursor.0);
+        let mut kept = std::mem::take(&mut self.table.entries);
+        kept.retain(|_, it| !matches!(it.state, EntryState::Available | EntryState::Waiting(_)));
+        self.seek(end.max(self.table.cursor));
+        kept.into_iter().for_each(|(offset, entry)| self.set(offset, Some(entry)));
+        purged
+    }
+
+    /// Makes exactly the records from `offset` on unfinished, and ends all leases.
+    pub fn seek(&mut self, offset: Offset) {
+        (self.table.cursor, self.index) = (offset, Index::default());
+        (self.is_cleared, self.is_changed) = (true, true);
+        self.table.entries.clear();
+        self.changed.clear();
+    }
+
+    fn new_entry(&self, record: &RecordInfo, now: Timestamp) -> Entry {
+        Entry {
+            timestamp: record.timestamp,
+            expires: self.expiry_of(record),
+            key: record.key.filter(|_| self.queue.settings.ordered),
+            deliveries: 0,
+            failures: 0,
+            first_delivered: Timestamp(0),
+            lease: LeaseId(0),
+            state: record
+                .due
+                .filter(|due| *due > now)
+                .map_or(EntryState::Available, EntryState::Waiting),
+        }
+    }
+
+    /// The only function that changes an entry.
+    pub(super) fn set(&mut self, offset: Offset, entry: Option<Entry>) {
+        if let Some(old) = self.table.entries.remove(&offset) {
+            self.index.remove(offset, &old);
+        }
+        if let Some(entry) = entry {
+            self.index.insert(offset, &entry);
+            self.table.entries.insert(offset, entry);
+        }
+        self.changed.insert(offset);
+        self.is_changed = true;
+    }
+}
+
+pub(super) fn after(time: Timestamp, ms: u64) -> Timestamp {
+    Timestamp(time.0.saturating_add_unsigned(ms))
+}

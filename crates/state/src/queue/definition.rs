@@ -1,0 +1,261 @@
+//! What the cluster's metadata knows about a queue.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use tidelog_types::queue::{DELAY_MAX, LEASE_MAX};
+use tidelog_types::{BrokerId, GroupName, Timestamp, TopicId};
+
+/// The longest name of a queue or an exchange, in bytes, as in AMQP.
+pub const NAME_BYTES_MAX: usize = 255;
+
+/// The longest deduplication window. A new leader reads that much of the log.
+const DEDUP_WINDOW_MS_MAX: u64 = 60 * 60 * 1_000;
+
+/// The most bytes of all [`QueueSettings::attributes`] together.
+const ATTRIBUTES_BYTES_MAX: usize = 32 << 10;
+
+/// Identifies a queue. It is the index of the metadata entry that created the queue, so it is never
+/// reused, and a broker can tell a deleted queue from one that it has not heard of yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct QueueId(pub u64);
+
+impl QueueId {
+    /// Wraps a number.
+    #[must_use]
+    pub const fn new(id: u64) -> Self {
+        Self(id)
+    }
+}
+
+/// The name of a queue or an exchange. Cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct QualifiedName {
+    /// Empty, except for AMQP's other virtual hosts and for Kafka's share groups.
+    pub namespace: Arc<str>,
+    /// The name within the namespace.
+    pub name: Arc<str>,
+}
+
+impl QualifiedName {
+    /// Creates a name.
+    #[must_use]
+    pub fn new(namespace: &str, name: &str) -> Self {
+        Self { namespace: namespace.into(), name: name.into() }
+    }
+
+    /// Returns `name` in the same namespace.
+    #[must_use]
+    pub fn sibling(&self, name: &str) -> Self {
+        Self { namespace: Arc::clone(&self.namespace), name: name.into() }
+    }
+}
+
+impl fmt::Display for QualifiedName {
+    /// Quotes the name, because it comes from a client and may contain anything.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let quoted = |text: &str| format!("{:?}", format!("{text:.NAME_BYTES_MAX$}"));
+        match &*self.namespace {
+            "" => f.write_str(&quoted(&self.name)),
+            namespace => write!(f, "{} in {}", quoted(&self.name), quoted(namespace)),
+        }
+    }
+}
+
+/// A queue. Only its settings can change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Queue {
+    /// The id, which the metadata assigns.
+    pub id: QueueId,
+    /// The name.
+    pub name: QualifiedName,
+    /// The topic that holds the records.
+    pub topic: TopicId,
+    /// The group that ACLs must name to let a client work on the queue.
+    pub group: GroupName,
+    /// Whether the topic was created for the queue. Retention then keeps unfinished records, and
+    /// the topic is deleted with the queue.
+    pub owns_topic: bool,
+    /// Where the queue starts in the partitions that its topic had when the queue was created.
+    /// Partitions that are added later start at their first record.
+    pub start: Start,
+    /// The number of those partitions.
+    pub initial_partitions: u32,
+    /// The connection that alone may use the queue, if there is one.
+    pub owner: Option<Owner>,
+    /// When the queue was created.
+    pub created: Timestamp,
+    /// The settings.
+    pub settings: QueueSettings,
+}
+
+impl Queue {
+    /// A queue that the metadata has not accepted yet.
+    #[must_use]
+    pub fn new(name: QualifiedName, topic: TopicId, group: GroupName) -> Self {
+        Self {
+            id: QueueId(0),
+            name,
+            topic,
+            group,
+            owns_topic: false,
+            start: Start::Earliest,
+            initial_partitions: 0,
+            owner: None,
+            created: Timestamp(0),
+            settings: QueueSettings::default(),
+        }
+    }
+}
+
+/// The first record of an existing topic that a new queue delivers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Start {
+    /// The oldest record.
+    #[default]
+    Earliest,
+    /// The next record that is written.
+    Latest,
+    /// The first record with this timestamp or a later one.
+    Time(Timestamp),
+}
+
+/// The client connection of an exclusive queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Owner {
+    /// The broker that has the connection.
+    pub broker: BrokerId,
+    /// A random id of the connection.
+    pub connection: u64,
+}
+
+impl Owner {
+    /// Creates an owner.
+    #[must_use]
+    pub const fn new(broker: BrokerId, connection: u64) -> Self {
+        Self { broker, connection }
+    }
+}
+
+/// Where a queue sends the records that it gives up on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DeadLetterTarget {
+    /// Nowhere. The records stay in the topic until retention deletes them.
+    #[default]
+    Discard,
+    /// A queue in the same namespace.
+    Queue(String),
+    /// An exchange in the same namespace, and a routing key that replaces the record's own.
+    Exchange(String, Option<String>),
+}
+
+/// What a queue does when it is at its maximum length.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Overflow {
+    /// Dead-letters the oldest ready record.
+    #[default]
+    DropHead,
+    /// Refuses new records.
+    Reject,
+}
+
+/// The rules of a queue. By default, it has no limits and retries at once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueSettings {
+    /// The duration of a lease, unless the worker asks for another.
+    pub lease_ms: u64,
+    /// The number of failed deliveries after which a record is dead-lettered.
+    pub delivery_limit: Option<u64>,
+    /// The delay after the first failure. It doubles with each further one.
+    pub backoff_min_ms: u64,
+    /// The longest delay after a failure.
+    pub backoff_max_ms: u64,
+    /// Whether the records of each key are delivered in order. It cannot change.
+    pub ordered: bool,
+    /// How long a record may wait for a worker, counted from when it is due.
+    pub ttl_ms: Option<u64>,
+    /// Whether expired records are discarded, even if the queue has a dead-letter target.
+    pub discards_expired: bool,
+    /// Where dead letters go.
+    pub dead_letter: DeadLetterTarget,
+    /// How long the queue recognizes the id of a record that is sent again.
+    pub dedup_window_ms: Option<u64>,
+    /// The most ready records in each partition.
+    pub length_max: Option<u64>,
+    /// What happens at that length.
+    pub overflow: Overflow,
+    /// Whether only the longest-connected consumer gets records.
+    pub single_active_consumer: bool,
+    /// Whether the queue is deleted when its last consumer leaves.
+    pub auto_delete: bool,
+    /// How long the queue may be unused before it is deleted.
+    pub expires_ms: Option<u64>,
+    /// Whether the queue skips aborted transactions, and waits for open ones.
+    pub read_committed: bool,
+    /// Values that a protocol front end stores for its own use.
+    pub attributes: BTreeMap<String, String>,
+}
+
+impl Default for QueueSettings {
+    fn default() -> Self {
+        Self {
+            lease_ms: 30_000,
+            delivery_limit: None,
+            backoff_min_ms: 0,
+            backoff_max_ms: 0,
+            ordered: false,
+            ttl_ms: None,
+            discards_expired: false,
+            dead_letter: DeadLetterTarget::Discard,
+            dedup_window_ms: None,
+            length_max: None,
+            overflow: Overflow::DropHead,
+            single_active_consumer: false,
+            auto_delete: false,
+            expires_ms: None,
+            read_committed: true,
+            attributes: BTreeMap::new(),
+        }
+    }
+}
+
+impl QueueSettings {
+    /// Checks the ranges of the values. The proposer does this, so that a later version can accept
+    /// more values.
+    ///
+    /// # Errors
+    /// A message that names the first invalid setting.
+    pub fn check(&self) -> Result<(), String> {
+        let within = |what: &str, value: Option<u64>, min: u64, max: u64| match value {
+            Some(value) if !(min..=max).contains(&value) => {
+                Err(format!("{what} is {value}, but must be from {min} to {max}"))
+            }
+            _ => Ok(()),
+        };
+        let delay_max = DELAY_MAX.as_millis() as u64;
+        within("the lease time in ms", Some(self.lease_ms), 0, LEASE_MAX.as_millis() as u64)?;
+        within("the delivery limit", self.delivery_limit, 1, u32::MAX.into())?;
+        within("the maximum backoff in ms", Some(self.backoff_max_ms), 0, delay_max)?;
+        within("the minimum backoff in ms", Some(self.backoff_min_ms), 0, self.backoff_max_ms)?;
+        within("the TTL in ms", self.ttl_ms, 0, i64::MAX as u64)?;
+        within("the deduplication window in ms", self.dedup_window_ms, 1, DEDUP_WINDOW_MS_MAX)?;
+        within("the expiry in ms", self.expires_ms, 1, i64::MAX as u64)?;
+        let bytes = self.attributes.iter().map(|(name, value)| (name.len() + value.len()) as u64);
+        within("the size of the attributes", Some(bytes.sum()), 0, ATTRIBUTES_BYTES_MAX as u64)
+    }
+
+    /// The delay before the retry that follows `failures` failed deliveries.
+    pub(super) fn backoff_ms(&self, failures: u32) -> u64 {
+        let factor = 1_u64 << failures.saturating_sub(1).min(31);
+        self.backoff_min_ms.saturating_mul(factor).min(self.backoff_max_ms)
+    }
+}

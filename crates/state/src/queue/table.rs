@@ -1,0 +1,282 @@
+//! The replicated progress of a partition's queues, and its format.
+//!
+//! ```text
+//! tables  revision u64 | list of (queue u64, table), by queue
+//! table   cursor u64 | retains u8 | has_had_consumer u8 | list of (offset u64, entry), by offset
+//! entry   timestamp i64 | expires option i64 | key option u32 | deliveries u32 | failures u32
+//!         | first_delivered i64 | lease u64 | state
+//! state   0 available | 1 leased: deadline i64 | 2 waiting: due i64
+//!         | 3 dying: reason u8, since i64, error text
+//! ```
+
+use std::collections::BTreeMap;
+
+use tidelog_types::{Offset, Timestamp};
+
+use super::{QueueId, TableChange};
+use crate::DecodeError;
+use crate::codec::{Reader, Writer};
+
+/// The most unfinished records that one queue tracks in a partition. The tables are part of every
+/// checkpoint, so they are bounded. At the limit, the cursor waits.
+pub const ENTRIES_PER_QUEUE_MAX: usize = 60_000;
+
+/// The same limit for all queues of a partition together.
+pub const ENTRIES_PER_PARTITION_MAX: usize = 100_000;
+
+/// The most queues on one topic.
+pub const QUEUES_PER_TOPIC_MAX: usize = 100;
+
+/// Identifies a lease. The broker that asks for records draws it at random and keeps it when it
+/// retries, so a retry gets the same records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct LeaseId(pub u64);
+
+impl LeaseId {
+    /// Wraps a number.
+    #[must_use]
+    pub const fn new(id: u64) -> Self {
+        Self(id)
+    }
+}
+
+/// The tables of all queues on a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tables {
+    revision: u64,
+    tables: BTreeMap<QueueId, Table>,
+}
+
+/// One queue's progress in a partition.
+///
+/// Invariant: the offsets of all entries are below the cursor.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Table {
+    /// The first record that the queue has not looked at.
+    pub cursor: Offset,
+    /// Whether retention must keep the unfinished records.
+    pub retains: bool,
+    /// Whether a consumer has attached. An auto-delete queue is deleted only after that.
+    pub has_had_consumer: bool,
+    /// The unfinished records below the cursor.
+    pub entries: BTreeMap<Offset, Entry>,
+}
+
+/// An unfinished record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The record's timestamp.
+    pub timestamp: Timestamp,
+    /// When the record expires, unless it is leased then.
+    pub expires: Option<Timestamp>,
+    /// A hash of the record's key, if the queue is ordered. Keys that collide share one order.
+    pub key: Option<u32>,
+    /// How often the record was delivered.
+    pub deliveries: u32,
+    /// How many of those deliveries count against the delivery limit.
+    pub failures: u32,
+    /// When the record was first delivered, if it was.
+    pub first_delivered: Timestamp,
+    /// The current lease, or the last one.
+    pub lease: LeaseId,
+    /// What the record is waiting for.
+    pub state: EntryState,
+}
+
+/// The state of an unfinished record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EntryState {
+    /// It waits for a worker, or for an earlier record of its key.
+    Available,
+    /// A worker has it until this time.
+    Leased(Timestamp),
+    /// It is delayed until this time.
+    Waiting(Timestamp),
+    /// Its dead letter is not confirmed yet.
+    Dying {
+        /// Why the queue gave up.
+        reason: DeathReason,
+        /// When it did.
+        since: Timestamp,
+        /// The last worker's error.
+        error: Box<str>,
+    },
+}
+
+/// Why a record is dead-lettered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DeathReason {
+    /// A worker rejected it.
+    Rejected,
+    /// It failed too often.
+    DeliveryLimit,
+    /// Its TTL passed.
+    Expired,
+    /// The queue was too long.
+    MaxLength,
+}
+
+impl DeathReason {
+    const ALL: [Self; 4] = [Self::Rejected, Self::DeliveryLimit, Self::Expired, Self::MaxLength];
+
+    /// RabbitMQ's name for the reason.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Rejected => "rejected",
+            Self::DeliveryLimit => "delivery_limit",
+            Self::Expired => "expired",
+            Self::MaxLength => "maxlen",
+        }
+    }
+}
+
+impl Tables {
+    /// The number of commands that have changed the tables.
+    #[must_use]
+    pub const fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// The tables, by queue.
+    #[must_use]
+    pub const fn all(&self) -> &BTreeMap<QueueId, Table> {
+        &self.tables
+    }
+
+    /// The first offset that retention must keep, if any queue has a say.
+    #[must_use]
+    pub fn retained_from(&self) -> Option<Offset> {
+        self.tables.values().filter(|table| table.retains).map(Table::first_unfinished).min()
+    }
+
+    pub(crate) fn apply(&mut self, changes: &[TableChange]) {
+        self.revision += 1;
+        for change in changes {
+            let TableChange::Update { queue, cursor, retains, has_had_consumer, clears, entries } =
+                change
+            else {
+                self.tables.remove(&change.queue());
+                continue;
+            };
+            let table = self.tables.entry(*queue).or_default();
+            if *clears {
+                table.entries.clear();
+            }
+            (table.cursor, table.retains) = (*cursor, *retains);
+            table.has_had_consumer = *has_had_consumer;
+            for (offset, entry) in entries {
+                match entry {
+                    Some(entry) => table.entries.insert(*offset, entry.clone()),
+                    None => table.entries.remove(offset),
+                };
+            }
+            // A correct leader leaves nothing at or above the cursor.
+            table.entries.split_off(cursor);
+        }
+    }
+
+    pub(crate) fn write(&self, writer: &mut Writer) {
+        writer.u64(self.revision);
+        writer.list(self.tables.iter(), |writer, (queue, table)| {
+            writer.u64(queue.0);
+            writer.u64(table.cursor.0);
+            writer.flag(table.retains);
+            writer.flag(table.has_had_consumer);
+            writer.list(table.entries.iter(), |writer, (offset, entry)| {
+                writer.u64(offset.0);
+                entry.write(writer);
+            });
+        });
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let revision = reader.u64()?;
+        let tables =
+            reader.ascending_by_key(|reader| Ok((QueueId(reader.u64()?), Table::read(reader)?)))?;
+        Ok(Self { revision, tables })
+    }
+}
+
+impl Table {
+    /// The table of a queue that starts at `cursor`.
+    #[must_use]
+    pub fn new(cursor: Offset, retains: bool) -> Self {
+        Self { cursor, retains, ..Self::default() }
+    }
+
+    /// The offset below which all records are finished.
+    #[must_use]
+    pub fn first_unfinished(&self) -> Offset {
+        self.entries.keys().next().copied().unwrap_or(self.cursor)
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let table = Self {
+            cursor: Offset(reader.u64()?),
+            retains: reader.flag()?,
+            has_had_consumer: reader.flag()?,
+            entries: reader
+                .ascending_by_key(|reader| Ok((Offset(reader.u64()?), Entry::read(reader)?)))?,
+        };
+        let is_valid = table.entries.range(table.cursor..).next().is_none();
+        if is_valid { Ok(table) } else { Err(reader.malformed()) }
+    }
+}
+
+impl Entry {
+    /// Whether a worker has the record.
+    #[must_use]
+    pub const fn is_leased(&self) -> bool {
+        matches!(self.state, EntryState::Leased(_))
+    }
+
+    pub(super) fn write(&self, writer: &mut Writer) {
+        writer.i64(self.timestamp.0);
+        writer.option(self.expires.map(|time| time.0), Writer::i64);
+        writer.option(self.key, Writer::u32);
+        writer.u32(self.deliveries);
+        writer.u32(self.failures);
+        writer.i64(self.first_delivered.0);
+        writer.u64(self.lease.0);
+        match &self.state {
+            EntryState::Available => writer.u8(0),
+            EntryState::Leased(deadline) => writer.tag(1).i64(deadline.0),
+            EntryState::Waiting(due) => writer.tag(2).i64(due.0),
+            EntryState::Dying { reason, since, error } => {
+                writer.tag(3).u8(*reason as u8);
+                writer.i64(since.0);
+                writer.text(error);
+            }
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let time = |reader: &mut Reader<'_>| reader.i64().map(Timestamp);
+        Ok(Self {
+            timestamp: time(reader)?,
+            expires: reader.option(time)?,
+            key: reader.option(Reader::u32)?,
+            deliveries: reader.u32()?,
+            failures: reader.u32()?,
+            first_delivered: time(reader)?,
+            lease: LeaseId(reader.u64()?),
+            state: match reader.u8()? {
+                0 => EntryState::Available,
+                1 => EntryState::Leased(time(reader)?),
+                2 => EntryState::Waiting(time(reader)?),
+                3 => {
+                    let reason = DeathReason::ALL.get(usize::from(reader.u8()?));
+                    let reason = *reason.ok_or_else(|| reader.malformed())?;
+                    EntryState::Dying { reason, since: time(reader)?, error: reader.text()?.into() }
+                }
+                _ => return Err(reader.malformed()),
+            },
+        })
+    }
+}
