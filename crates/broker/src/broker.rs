@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::auth::{AllowAll, Authorizer};
-use tidelog_core::config::{Config, HostPort, Settings};
+use tidelog_core::config::{Config, HostPort, ListenerConfig, Settings};
 use tidelog_core::{
     Core, DataDir, Endpoint, Environment, Listener, ListenerName, RunError, StartError, Tls, limits,
 };
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
 use crate::listener::{Acceptor, client_permits};
-use crate::{grpc, http, kafka};
+use crate::{amqp, grpc, http, kafka, sqs};
 
 /// How often a stopping broker checks whether the client calls in progress have ended.
 const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -107,8 +107,8 @@ impl Broker {
         Self::builder(config, env).start()
     }
 
-    /// Returns a builder, for a broker that needs more than a [`Config`]: an authorizer, or the Kafka
-    /// listener, TLS or access control, which are configured in [`Settings`].
+    /// Returns a builder, for a broker that needs more than a [`Config`]: an authorizer, or the
+    /// optional listeners, TLS or access control, which are configured in [`Settings`].
     pub fn builder(config: impl Into<Settings>, env: Environment) -> Builder {
         Builder { config: config.into(), env, authorizer: Arc::new(AllowAll) }
     }
@@ -126,12 +126,14 @@ impl Broker {
         let client = bind(&config, &env, ListenerName::Client, &mut addresses).await?;
         let internal = bind(&config, &env, ListenerName::Internal, &mut addresses).await?;
         let monitoring = bind(&config, &env, ListenerName::Http, &mut addresses).await?;
-        let kafka = bind_kafka(&config, &env, &mut addresses).await?;
+        let optional = bind_optional(&config, &env, &mut addresses).await?;
 
         let accept = |name, listener, permits| Acceptor::new(name, listener, permits, &tls);
         let (clients, limit) = (client_permits(&config), |max| Arc::new(Semaphore::new(max)));
         let client = accept(Endpoint::Client, client, Arc::clone(&clients));
-        let kafka = kafka.map(|kafka| accept(Endpoint::Kafka, kafka, clients));
+        let optional =
+            optional.into_iter().map(|(name, it)| (name, accept(name, it, Arc::clone(&clients))));
+        let optional: Vec<_> = optional.collect();
         let internal =
             accept(Endpoint::Internal, internal, limit(limits::INTERNAL_CONNECTIONS_MAX));
         let mut monitoring =
@@ -151,8 +153,8 @@ impl Broker {
 
         let mut listeners = JoinSet::new();
         listeners.spawn(grpc::serve_clients(&core, client));
-        if let Some(kafka) = kafka {
-            listeners.spawn(kafka::serve(Arc::clone(&core), kafka));
+        for (name, acceptor) in optional {
+            listeners.spawn(serve_optional(Arc::clone(&core), name, acceptor));
         }
         listeners.spawn(grpc::serve_peers(&core, internal));
         let monitored = Some(Arc::clone(&core));
@@ -290,19 +292,34 @@ async fn bind(
     Ok(bound)
 }
 
-/// Binds the Kafka listener, unless it is off, and adds its addresses to `addresses`.
-async fn bind_kafka(
+/// Binds the optional listeners that are on, and adds their addresses to `addresses`.
+async fn bind_optional(
     config: &Settings,
     env: &Environment,
     addresses: &mut BTreeMap<&'static str, ListenerAddress>,
-) -> Result<Option<Box<dyn Listener>>, StartError> {
-    let Some(bind) = &config.kafka.bind else { return Ok(None) };
-    let endpoint = Endpoint::Kafka;
-    let failed = |source| StartError::BindOptional { endpoint, address: bind.clone(), source };
-    let bound = env.network.bind_optional(endpoint, bind).await.map_err(failed)?;
-    let address = ListenerAddress::of(&*bound, bind, config.kafka.advertised.as_ref());
-    addresses.insert(endpoint.as_str(), address.map_err(failed)?);
-    Ok(Some(bound))
+) -> Result<Vec<(Endpoint, Box<dyn Listener>)>, StartError> {
+    let mut listeners = Vec::new();
+    for (endpoint, listener) in config.optional_listeners() {
+        let Some(ListenerConfig { bind, advertised }) = listener else { continue };
+        let failed = |source| StartError::BindOptional { endpoint, address: bind.clone(), source };
+        let bound = env.network.bind_optional(endpoint, &bind).await.map_err(failed)?;
+        let address = ListenerAddress::of(&*bound, &bind, advertised.as_ref());
+        addresses.insert(endpoint.as_str(), address.map_err(failed)?);
+        listeners.push((endpoint, bound));
+    }
+    Ok(listeners)
+}
+
+async fn serve_optional(core: Arc<Core>, name: Endpoint, acceptor: Acceptor) {
+    match name {
+        Endpoint::Kafka => acceptor.serve_each(core, kafka::serve).await,
+        Endpoint::Amqp => acceptor.serve_each(core, amqp::serve).await,
+        Endpoint::Sqs => {
+            let tasks = sqs::MoveTasks::default();
+            acceptor.serve_each(core, move |core, it| sqs::serve(core, tasks.clone(), it)).await;
+        }
+        _ => unreachable!("the {name} listener is not optional"),
+    }
 }
 
 /// Waits until `deadline` for client calls to end, then closes the connections that are still open.

@@ -12,22 +12,26 @@
 //! |---|---|---|
 //! | `client` | `grpc` | producers, consumers and operators |
 //! | `kafka` | `kafka` | Kafka clients and tools; off by default |
+//! | `amqp` | `amqp` | RabbitMQ clients; off by default |
+//! | `sqs` | `sqs` | Amazon SQS clients; off by default |
 //! | `internal` | `grpc` | other brokers: Raft, metadata commands and forwarded calls |
 //! | `http` | `http` | monitoring: `/metrics`, `/healthz` and `/readyz` |
 //!
-//! `listener` accepts the connections of all four, and runs their TLS handshakes.
+//! `listener` accepts the connections of all of them, and runs their TLS handshakes.
 //!
 //! A graceful [`Broker::stop`] resembles Kafka's controlled shutdown: the broker first transfers
 //! its leaderships, then ends the streams so that clients are redirected, and closes the
 //! connections last.
 
 pub mod access;
+mod amqp;
 mod broker;
 mod grpc;
 mod http;
 mod kafka;
 mod listener;
 pub mod logging;
+mod sqs;
 
 pub use broker::{Broker, Builder, ListenerAddress};
 #[doc(hidden)]

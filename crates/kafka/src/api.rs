@@ -168,6 +168,20 @@ apis! {
         ConsumerGroupHeartbeatRequest -> ConsumerGroupHeartbeatResponse;
     ConsumerGroupDescribe = 69, 0..=1, flexible 0,
         ConsumerGroupDescribeRequest -> ConsumerGroupDescribeResponse;
+    ShareGroupHeartbeat = 76, 1..=1, flexible 0,
+        ShareGroupHeartbeatRequest -> ShareGroupHeartbeatResponse;
+    ShareGroupDescribe = 77, 1..=1, flexible 0,
+        ShareGroupDescribeRequest -> ShareGroupDescribeResponse;
+    ShareFetch = 78, 1..=2, flexible 0,
+        ShareFetchRequest -> ShareFetchResponse;
+    ShareAcknowledge = 79, 1..=2, flexible 0,
+        ShareAcknowledgeRequest -> ShareAcknowledgeResponse;
+    DescribeShareGroupOffsets = 90, 0..=1, flexible 0,
+        DescribeShareGroupOffsetsRequest -> DescribeShareGroupOffsetsResponse;
+    AlterShareGroupOffsets = 91, 0..=0, flexible 0,
+        AlterShareGroupOffsetsRequest -> AlterShareGroupOffsetsResponse;
+    DeleteShareGroupOffsets = 92, 0..=0, flexible 0,
+        DeleteShareGroupOffsetsRequest -> DeleteShareGroupOffsetsResponse;
 }
 
 impl ApiKey {

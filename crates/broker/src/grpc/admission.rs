@@ -30,7 +30,7 @@ use tidelog_core::{Budget, Core, Reservation, Session, exhausted, limits};
 
 /// The gRPC methods that take a stream of requests. Their clients may stay idle between messages.
 /// For all other methods, the client must send one message and then end the request.
-const STREAMS: [&str; 4] = ["Produce", "Fetch", "Subscribe", "ServerReflectionInfo"];
+const STREAMS: [&str; 5] = ["Produce", "Fetch", "Subscribe", "Work", "ServerReflectionInfo"];
 
 /// Middleware that limits the number of concurrent gRPC calls to `limits.calls`.
 #[derive(Clone, Debug)]

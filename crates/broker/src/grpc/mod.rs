@@ -25,6 +25,7 @@ use tidelog_proto::v1::admin_service_server::AdminServiceServer;
 use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
 use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
+use tidelog_proto::v1::queue_service_server::QueueServiceServer;
 use tidelog_proto::v1::security_service_server::SecurityServiceServer;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
 use tidelog_proto::v1::transaction_service_server::TransactionServiceServer;
@@ -63,6 +64,7 @@ pub(crate) fn serve_clients(
         .add_service(limited!(MetadataServiceServer::new(Services)))
         .add_service(limited!(TopicAdminServiceServer::new(Services)))
         .add_service(limited!(SecurityServiceServer::new(Services)))
+        .add_service(limited!(QueueServiceServer::new(Services)))
         .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))
         .add_service(reflection().build_v1().expect(DESCRIPTORS_ARE_VALID))
         // Many tools, and Python's grpcio-reflection, support only this older version of gRPC

@@ -9,6 +9,7 @@ use tidelog_proto::v1::admin_service_server::AdminService;
 use tidelog_proto::v1::group_service_server::GroupService;
 use tidelog_proto::v1::log_service_server::LogService;
 use tidelog_proto::v1::metadata_service_server::MetadataService;
+use tidelog_proto::v1::queue_service_server::QueueService;
 use tidelog_proto::v1::security_service_server::SecurityService;
 use tidelog_proto::v1::subscribe_request::Request::Open;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminService;
@@ -172,20 +173,51 @@ service! {
     }
 }
 
+service! {
+    QueueService {
+        create_queue(CreateQueueRequest) -> CreateQueueResponse;
+        list_queues(ListQueuesRequest) -> ListQueuesResponse;
+        describe_queue(DescribeQueueRequest) -> DescribeQueueResponse;
+        delete_queue(DeleteQueueRequest) -> DeleteQueueResponse;
+        purge_queue(PurgeQueueRequest) -> PurgeQueueResponse;
+        seek_queue(SeekQueueRequest) -> SeekQueueResponse;
+        redrive_queue(RedriveQueueRequest) -> RedriveQueueResponse;
+        send(SendRequest) -> SendResponse;
+        receive(ReceiveRequest) -> ReceiveResponse;
+        settle(SettleRequest) -> SettleResponse;
+    }
+
+    type WorkStream = Responses<v1::WorkResponse>;
+
+    async fn work(&self, request: Request<Streaming<v1::WorkRequest>>) -> Reply<Self::WorkStream> {
+        let session = session_of(request.extensions());
+        let (first, requests) = split_first(request.into_inner()).await?;
+        let responses = session.work(first.unwrap_or_default(), requests).await?;
+        Ok(Response::new(responses.map_err(Status::from).boxed()))
+    }
+}
+
 /// Opens a subscription. The first request must name the group and the topics.
 async fn subscribe(
     session: Session,
-    mut requests: Streaming<v1::SubscribeRequest>,
+    requests: Streaming<v1::SubscribeRequest>,
 ) -> Result<Responses<v1::SubscribeResponse>, Status> {
+    let (first, requests) = split_first(requests).await?;
+    let Some(Open(open)) = first.and_then(|first| first.request) else {
+        return Err(invalid("the first request of a subscription must be an `open` request").into());
+    };
+    Ok(session.subscribe(open, requests).await?.map_err(Status::from).boxed())
+}
+
+/// Waits for the first request of a stream. The remaining ones end when the stream breaks, as they
+/// do when it is closed.
+async fn split_first<T: Send + 'static>(
+    mut requests: Streaming<T>,
+) -> Result<(Option<T>, BoxStream<'static, T>), Status> {
     let first =
         timeout(limits::SUBSCRIBE_OPEN_TIMEOUT, requests.message()).await.map_err(|_| {
             let message = "timed out waiting for the first request of the subscription";
             Error::new(ErrorCode::RequestTimedOut, message)
         })?;
-    let Some(Open(open)) = first?.and_then(|first| first.request) else {
-        return Err(invalid("the first request of a subscription must be an `open` request").into());
-    };
-    // A broken request stream ends the subscription, as a closed one does.
-    let requests = requests.scan((), |(), request| ready(request.ok())).boxed();
-    Ok(session.subscribe(open, requests).await?.map_err(Status::from).boxed())
+    Ok((first?, requests.scan((), |(), request| ready(request.ok())).boxed()))
 }

@@ -41,7 +41,7 @@ pub(super) struct Pending {
 }
 
 /// Serves a connection until the client or the broker ends it.
-pub(super) async fn serve(core: Arc<Core>, accepted: Accepted) {
+pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
     let authenticator =
         Authenticator::new(Arc::clone(&core), Endpoint::Kafka, accepted.transport());
     let Accepted { io, peer, permit: _permit, .. } = accepted;

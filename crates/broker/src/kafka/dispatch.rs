@@ -5,7 +5,7 @@ use tidelog_kafka::{Request, encode_response};
 
 use super::connection::Response;
 use super::receive::Closed;
-use super::{Context, admin, fetch, groups, metadata, offsets, produce, transactions};
+use super::{Context, admin, fetch, groups, metadata, offsets, produce, share, transactions};
 
 /// Returns the future that serves `request`. Nothing happens until it is polled.
 pub(super) fn handle(
@@ -63,6 +63,14 @@ pub(super) fn handle(
         DeleteGroups => groups::delete_groups,
         ConsumerGroupHeartbeat => groups::consumer_group_heartbeat,
         ConsumerGroupDescribe => groups::consumer_group_describe,
+
+        AlterShareGroupOffsets => share::alter_share_group_offsets,
+        DeleteShareGroupOffsets => share::delete_share_group_offsets,
+        DescribeShareGroupOffsets => share::describe_share_group_offsets,
+        ShareAcknowledge => share::share_acknowledge,
+        ShareFetch => share::share_fetch,
+        ShareGroupDescribe => share::share_group_describe,
+        ShareGroupHeartbeat => share::share_group_heartbeat,
 
         AddOffsetsToTxn => transactions::add_offsets_to_txn,
         AddPartitionsToTxn => transactions::add_partitions_to_txn,

@@ -20,6 +20,7 @@ use super::connection::{Pending, Response};
 use super::produce::Producer;
 use super::receive::{Closed, Frames, Rejection, UNRESERVED_BYTES, reserve};
 use super::sasl::Sasl;
+use super::share::SessionSlot;
 use super::{Context, dispatch, versions};
 
 /// The memory that each pipelined produce request may use without reserving it from the broker's
@@ -38,6 +39,7 @@ pub(super) struct Incoming {
     pub(super) client_id: String,
     client_host: Arc<str>,
     authenticate_by: Instant,
+    share_session: SessionSlot,
 }
 
 /// A request that has been started.
@@ -63,7 +65,17 @@ impl Incoming {
     ) -> Self {
         let (sasl, client_id) = (Sasl::new(authenticator), String::new());
         let authenticate_by = Instant::now() + limits::AUTHENTICATION_TIMEOUT;
-        Self { core, sasl, revoked: None, producer: None, client_id, client_host, authenticate_by }
+        let (revoked, producer, share_session) = Default::default();
+        Self {
+            core,
+            sasl,
+            revoked,
+            producer,
+            client_id,
+            client_host,
+            authenticate_by,
+            share_session,
+        }
     }
 
     /// Reads and admits requests until the client has no more or may not send any more, or the
@@ -206,6 +218,7 @@ impl Incoming {
             session,
             version,
             client_host: Arc::clone(&self.client_host),
+            share_session: self.share_session.clone(),
         })
     }
 }

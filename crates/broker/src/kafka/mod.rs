@@ -15,7 +15,8 @@
 //! - Responses are sent in request order.
 //! - Produce requests overlap, but their batches enter the log in request order. Any other request
 //!   waits for the earlier responses and runs alone.
-//! - Produce, fetch, group and transaction requests are never forwarded. The client is redirected instead.
+//! - Produce, fetch, group and transaction requests are never forwarded. The client is redirected
+//!   instead. Only the records of share groups are relayed.
 //! - While the memory budget is exhausted, the broker stops reading from the connection, because
 //!   Kafka has no error code that asks a client to slow down.
 //! - A request that cannot be decoded closes its connection, as in Kafka.
@@ -34,19 +35,17 @@ mod produce;
 mod receive;
 mod redirect;
 mod sasl;
+mod share;
 mod topic;
 mod transactions;
 mod versions;
 
 use std::sync::Arc;
 
-use futures_util::stream::StreamExt;
 use tidelog_core::{Core, Session};
 use tidelog_types::user::QuotaKey;
-use tokio::task::JoinSet;
-use tracing::error;
 
-use crate::listener::Acceptor;
+pub(crate) use self::connection::serve;
 
 /// What a handler knows about a request apart from its body.
 #[derive(Clone, Debug)]
@@ -57,6 +56,7 @@ struct Context {
     version: i16,
     /// The client's IP address after a slash, as Kafka's tools show it. Empty if it is unknown.
     client_host: Arc<str>,
+    share_session: share::SessionSlot,
 }
 
 impl Context {
@@ -64,28 +64,4 @@ impl Context {
     fn throttle_time_ms(&self, key: QuotaKey) -> i32 {
         self.session.quota_delay(key).as_millis() as i32
     }
-}
-
-/// Serves the Kafka listener until the broker stops and its connections have ended.
-pub(crate) async fn serve(core: Arc<Core>, acceptor: Acceptor) {
-    let mut incoming = acceptor.into_stream().take_until(core.stopped()).boxed();
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(ended) = connections.join_next() => {
-                if let Err(err) = ended {
-                    error!(%err, "the task of a Kafka connection panicked");
-                }
-            }
-            accepted = incoming.next() => {
-                let Some(accepted) = accepted else { break };
-                connections.spawn(connection::serve(Arc::clone(&core), accepted));
-            }
-        }
-    }
-    // Close the listening socket first, so that new connections fail and clients try another
-    // broker.
-    drop(incoming);
-    while connections.join_next().await.is_some() {}
 }

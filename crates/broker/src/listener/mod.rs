@@ -7,10 +7,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{Stream, unfold};
+use futures_util::stream::{Stream, StreamExt, unfold};
 use tidelog_core::{
-    BoxedIo, Config, Endpoint, GaugeGuard, Listener, Negotiated, PeerCertificate, Tls, TlsListener,
-    Transport, limits,
+    BoxedIo, Config, Core, Endpoint, GaugeGuard, Listener, Negotiated, PeerCertificate, Tls,
+    TlsListener, Transport, limits,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -20,7 +20,7 @@ use tracing::{error, warn};
 /// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Creates the semaphore that limits the total number of gRPC and Kafka client connections.
+/// Creates the semaphore that limits the total number of client connections in all protocols.
 pub(crate) fn client_permits(config: &Config) -> Arc<Semaphore> {
     let files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     Arc::new(Semaphore::new(limits::connections_max(config, files_max)))
@@ -91,6 +91,35 @@ impl Acceptor {
                 }
             }
         }
+    }
+
+    /// Runs `serve` in a task for each connection, until the broker stops and those tasks have ended.
+    pub(crate) async fn serve_each<F: Future<Output = ()> + Send + 'static>(
+        self,
+        core: Arc<Core>,
+        serve: impl Fn(Arc<Core>, Accepted) -> F,
+    ) {
+        let listener = self.name;
+        let mut incoming = self.into_stream().take_until(core.stopped()).boxed();
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(ended) = connections.join_next() => {
+                    if let Err(err) = ended {
+                        error!(%err, %listener, "the task of a connection panicked");
+                    }
+                }
+                accepted = incoming.next() => {
+                    let Some(accepted) = accepted else { break };
+                    connections.spawn(serve(Arc::clone(&core), accepted));
+                }
+            }
+        }
+        // Close the listening socket first, so that new connections fail and clients try another
+        // broker.
+        drop(incoming);
+        while connections.join_next().await.is_some() {}
     }
 
     /// Converts this into an endless stream of connections.

@@ -11,12 +11,13 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("state", &["types"]),
     ("proto", &["types"]),
     ("kafka", &[]),
+    ("amqp", &[]),
     ("tls", &["types"]),
     ("auth", &["types"]),
     ("raft", &["log", "proto", "state", "types"]),
     ("core", &["auth", "log", "proto", "raft", "state", "tls", "types"]),
     // Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
-    ("broker", &["auth", "core", "kafka", "proto", "types"]),
+    ("broker", &["amqp", "auth", "core", "kafka", "proto", "types"]),
     ("client", &["proto", "tls", "types"]),
     ("testing", &["auth", "broker", "tls", "types"]),
     ("cli", &["auth", "broker", "client", "log", "tls", "types"]),
@@ -25,7 +26,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that must not depend on an async runtime or on networking.
-const WITHOUT_RUNTIME: &[&str] = &["types", "state", "log", "kafka", "auth", "checker"];
+const WITHOUT_RUNTIME: &[&str] = &["types", "state", "log", "kafka", "amqp", "auth", "checker"];
 const RUNTIME: &[&str] = &["tokio", "tokio-stream", "tonic", "prost", "futures-util", "openraft"];
 
 struct Manifest {

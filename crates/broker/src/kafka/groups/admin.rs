@@ -21,6 +21,9 @@ use crate::kafka::Context;
 /// The `member_type` of a member whose partitions the coordinator assigns.
 const CONSUMER_MEMBER: i8 = 1;
 
+/// The type and the protocol type of a share group.
+const SHARE: &str = "share";
+
 pub(in crate::kafka) async fn list_groups(
     cx: &Context,
     request: ListGroupsRequest,
@@ -41,7 +44,18 @@ pub(in crate::kafka) async fn list_groups(
             group_type: kind.to_owned(),
         })
     });
-    ListGroupsResponse { groups: groups.collect(), ..Default::default() }
+    let share_groups =
+        cx.session.list_share_groups().into_iter().filter_map(|(group_id, has_members)| {
+            let state =
+                state_name(if has_members { GroupState::Stable } else { GroupState::Empty });
+            (states.selects(state) && kinds.selects(SHARE)).then(|| ListedGroup {
+                group_id,
+                protocol_type: SHARE.to_owned(),
+                group_state: state.to_owned(),
+                group_type: SHARE.to_owned(),
+            })
+        });
+    ListGroupsResponse { groups: groups.chain(share_groups).collect(), ..Default::default() }
 }
 
 /// A filter of a `ListGroups` request: a set of names that ignores case. An empty filter matches
@@ -184,7 +198,13 @@ pub(in crate::kafka) async fn delete_groups(
 ) -> DeleteGroupsResponse {
     let mut results = Vec::new();
     for group_id in distinct(request.groups_names) {
-        let error_code = result_code(&cx.session.delete_kafka_group(&group_id).await);
+        let deleted = match cx.session.is_share_group(&group_id) {
+            true => {
+                async { cx.session.share_group(&group_id, Operation::Delete)?.delete().await }.await
+            }
+            false => cx.session.delete_kafka_group(&group_id).await,
+        };
+        let error_code = result_code(&deleted);
         results.push(DeletableGroupResult { group_id, error_code });
     }
     DeleteGroupsResponse { results, ..Default::default() }
@@ -192,7 +212,7 @@ pub(in crate::kafka) async fn delete_groups(
 
 /// Encodes the caller's allowed operations as a bit field, numbered like Kafka's `AclOperation`.
 /// Returns `i32::MIN` if the client did not ask for them.
-fn operation_bits(operations: &[Operation], is_requested: bool) -> i32 {
+pub(in crate::kafka) fn operation_bits(operations: &[Operation], is_requested: bool) -> i32 {
     let bit = |operation: &Operation| match operation {
         Operation::Read => 1 << 3,
         Operation::Delete => 1 << 6,

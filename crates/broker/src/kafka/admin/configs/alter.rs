@@ -10,9 +10,9 @@ use tidelog_kafka::messages::{
 };
 use tidelog_types::ErrorCode;
 
-use super::Resource;
 use super::broker_names::{broker_name, topic_name};
 use super::spelling::{items, join, normalize};
+use super::{Resource, groups};
 use crate::kafka::Context;
 use crate::kafka::admin::failure::{Failure, fields};
 use crate::kafka::admin::{TIMEOUT_MS_DEFAULT, distinct};
@@ -93,6 +93,9 @@ pub(in crate::kafka) async fn incremental_alter_configs(
             .collect();
         let result = match is_repeated {
             true => Err(Failure::repeated()),
+            false if resource_type == groups::GROUP => {
+                alter_group(cx, &resource_name, &edits, request.validate_only).await
+            }
             false => alter(&admin, resource_type, &resource_name, &edits, Unnamed::Keep).await,
         };
         let (error_code, error_message) = fields(&result);
@@ -104,6 +107,21 @@ pub(in crate::kafka) async fn incremental_alter_configs(
         });
     }
     incremental::IncrementalAlterConfigsResponse { responses, ..Default::default() }
+}
+
+async fn alter_group(
+    cx: &Context,
+    group: &str,
+    edits: &[Edit<'_>],
+    validate_only: bool,
+) -> Result<(), Failure> {
+    let change = |edit: &Edit<'_>| match (edit.operation, edit.value) {
+        (SET, Some(value)) => Ok((edit.name.to_owned(), Some(value.to_owned()))),
+        (DELETE, _) => Ok((edit.name.to_owned(), None)),
+        _ => Err(Failure::invalid_request("a group config can only be set to a value, or deleted")),
+    };
+    let changes = edits.iter().map(change).collect::<Result<_, _>>()?;
+    Ok(groups::alter(cx, group, changes, validate_only).await?)
 }
 
 async fn alter(

@@ -11,7 +11,8 @@ use tidelog_kafka::messages::describe_configs::{
 use super::broker_names::broker_name;
 use super::broker_settings::{Setting, settings};
 use super::{
-    DEFAULT_CONFIG, DYNAMIC_DEFAULT_BROKER_CONFIG, DYNAMIC_TOPIC_CONFIG, Resource, source_id,
+    DEFAULT_CONFIG, DYNAMIC_DEFAULT_BROKER_CONFIG, DYNAMIC_TOPIC_CONFIG, Resource, groups,
+    source_id,
 };
 use crate::kafka::Context;
 use crate::kafka::admin::failure::{Failure, fields};
@@ -34,7 +35,8 @@ pub(in crate::kafka) async fn describe_configs(
     };
     let resources = distinct(request.resources, |it| (it.resource_type, it.resource_name.clone()));
     let results = resources.into_iter().map(|(resource, _)| {
-        let entries = view.as_ref().map_err(Failure::clone).and_then(|it| describe(it, &resource));
+        let entries =
+            view.as_ref().map_err(Failure::clone).and_then(|it| describe(cx, it, &resource));
         let (error_code, error_message) = fields(&entries);
         DescribeConfigsResult {
             error_code,
@@ -47,10 +49,28 @@ pub(in crate::kafka) async fn describe_configs(
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
 }
 
-fn describe(view: &AdminView, requested: &DescribeConfigsResource) -> Result<Vec<Entry>, Failure> {
+fn describe(
+    cx: &Context,
+    view: &AdminView,
+    requested: &DescribeConfigsResource,
+) -> Result<Vec<Entry>, Failure> {
+    let mut entries = match requested.resource_type {
+        groups::GROUP => groups::describe(cx, &requested.resource_name)?,
+        _ => all_entries(view, requested)?,
+    };
+    // As in Kafka, an empty list of keys selects all configs, like a null one.
+    let keys: BTreeSet<_> = requested.configuration_keys.iter().flatten().collect();
+    entries.retain(|entry| keys.is_empty() || keys.contains(&entry.name));
+    Ok(entries)
+}
+
+fn all_entries(
+    view: &AdminView,
+    requested: &DescribeConfigsResource,
+) -> Result<Vec<Entry>, Failure> {
     let resource = Resource::parse(requested.resource_type, &requested.resource_name)?;
     let configs = view.configs(resource.topic())?;
-    let mut entries: Vec<_> = match resource {
+    Ok(match resource {
         Resource::Topic(_) => configs.iter().map(|it| entry(it.spec.name(), it)).collect(),
         // A broker resource with an empty name stands for the cluster-wide defaults. As in Kafka,
         // list only the defaults that were explicitly set.
@@ -67,11 +87,7 @@ fn describe(view: &AdminView, requested: &DescribeConfigsResource) -> Result<Vec
             let settings = settings(&broker).into_iter().map(setting_entry);
             settings.chain(configs.iter().filter_map(broker_entry)).collect()
         }
-    };
-    // As in Kafka, an empty list of keys selects all configs, like a null one.
-    let keys: BTreeSet<_> = requested.configuration_keys.iter().flatten().collect();
-    entries.retain(|entry| keys.is_empty() || keys.contains(&entry.name));
-    Ok(entries)
+    })
 }
 
 fn broker_entry(config: &ScopedConfig) -> Option<Entry> {

@@ -5,6 +5,7 @@
 //! | topic | the topic's configs |
 //! | broker `""` (the default for all brokers) | the cluster-wide topic defaults |
 //! | one broker | those defaults and the broker's settings, which are read-only |
+//! | group | the configs of a share group |
 //!
 //! Kafka gives most topic configs another name at the broker level: see `broker_names`.
 
@@ -12,6 +13,7 @@ mod alter;
 mod broker_names;
 mod broker_settings;
 mod describe;
+mod groups;
 mod spelling;
 
 use tidelog_core::admin::ConfigSource;
@@ -50,7 +52,7 @@ impl<'a> Resource<'a> {
                 _ => Err(Failure::invalid_request(format!("{name:?} is not a broker id"))),
             },
             _ => Err(Failure::invalid_request(format!(
-                "resource type {resource_type} is not supported: only topics and brokers have configs"
+                "resource type {resource_type} is not supported: only topics, brokers and share groups have configs"
             ))),
         }
     }

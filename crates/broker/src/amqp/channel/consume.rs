@@ -1,0 +1,300 @@
+//! Delivers messages to a channel's consumers, and tracks them until they are acked.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tidelog_amqp::{Method, ReplyCode};
+use tidelog_core::queues::{
+    Access, Action, Consumer, ConsumerEvent, ConsumerOptions, Credit, Held, Holder, NewQueue,
+    QueueHandle, QueueId, QueueSettings,
+};
+use tidelog_proto::v1::QueueDelivery;
+use tokio::time::Instant;
+
+use super::{Channel, Context, REPLY_TO};
+use crate::amqp::fault::Fault;
+use crate::amqp::message::Outgoing;
+
+/// How long a client may keep a message without acking it, as in RabbitMQ.
+pub(in crate::amqp) const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// The most messages that wait for the socket, for a consumer that does not ack.
+const AUTO_ACK_WINDOW: usize = 1_000;
+
+/// Above this many holders, a channel drops those of the queues that it no longer uses.
+const HOLDERS_KEPT: usize = 16;
+
+/// A consumer's id has its channel number above this bit.
+const CHANNEL_SHIFT: u32 = 48;
+
+pub(in crate::amqp) const fn channel_of_consumer(id: u64) -> u16 {
+    (id >> CHANNEL_SHIFT) as u16
+}
+
+/// The consuming side of a channel.
+#[derive(Debug)]
+pub(super) struct Consuming {
+    consumers: BTreeMap<u64, Subscription>,
+    holders: BTreeMap<QueueId, Holder>,
+    /// By delivery tag, with the queue and the time of delivery.
+    unacked: BTreeMap<u64, (Held, QueueId, Instant)>,
+    last_tag: u64,
+    /// The limit of each consumer, and that of the whole channel.
+    prefetch: usize,
+    shared_credit: Credit,
+}
+
+#[derive(Debug)]
+struct Subscription {
+    tag: String,
+    queue: QueueHandle,
+    /// `None` if the consumer does not ack.
+    credit: Option<Credit>,
+    is_for_replies: bool,
+    consumer: Consumer,
+}
+
+impl Default for Consuming {
+    fn default() -> Self {
+        let (consumers, holders, unacked) = Default::default();
+        Self {
+            consumers,
+            holders,
+            unacked,
+            last_tag: 0,
+            prefetch: usize::MAX,
+            shared_credit: Credit::new(usize::MAX),
+        }
+    }
+}
+
+impl Consuming {
+    /// Unlike in RabbitMQ, a new limit also applies to the running consumers. Celery relies on that
+    /// with any other server.
+    pub(super) fn set_prefetch(&mut self, count: u16, is_global: bool) {
+        let limit = if count == 0 { usize::MAX } else { count.into() };
+        if is_global {
+            return self.shared_credit.set_limit(limit);
+        }
+        self.prefetch = limit;
+        self.consumers
+            .values()
+            .filter_map(|it| it.credit.as_ref())
+            .for_each(|it| it.set_limit(limit));
+    }
+
+    /// Settles one delivery, or with `multiple` all up to it. Tag 0 then stands for all.
+    pub(super) fn settle(
+        &mut self,
+        tag: u64,
+        multiple: bool,
+        action: &Action,
+    ) -> Result<Option<Method>, Fault> {
+        if !(self.unacked.contains_key(&tag) || (multiple && tag == 0)) {
+            return Err(Fault::precondition(format!("unknown delivery tag {tag}")));
+        }
+        let tags = match (multiple, tag) {
+            (true, 0) => 0..=u64::MAX,
+            (true, _) => 0..=tag,
+            (false, _) => tag..=tag,
+        };
+        while let Some(tag) = self.unacked.range(tags.clone()).next().map(|(tag, _)| *tag) {
+            self.unacked
+                .remove(&tag)
+                .into_iter()
+                .for_each(|(held, ..)| held.settle(action.clone()));
+        }
+        Ok(None)
+    }
+
+    pub(super) async fn cancel(&mut self, tag: &str) {
+        let id = self.consumers.iter().find(|(_, it)| it.tag == tag).map(|(id, _)| *id);
+        if let Some(subscription) = id.and_then(|id| self.consumers.remove(&id)) {
+            subscription.consumer.cancel().await;
+        }
+    }
+
+    /// The queue that gets the channel's direct replies.
+    pub(super) fn reply_queue(&self) -> Option<&str> {
+        self.consumers.values().find(|it| it.is_for_replies).map(|it| &*it.queue.queue().name.name)
+    }
+
+    pub(super) fn flush(&self) -> impl Future<Output = Vec<()>> + Send + use<> {
+        join_all(self.holders.values().map(Holder::flush))
+    }
+
+    pub(super) fn check_timeout(&self) -> Result<(), Fault> {
+        match self.unacked.first_key_value() {
+            Some((tag, (.., since))) if since.elapsed() > ACK_TIMEOUT => Err(Fault::precondition(
+                format!("delivery {tag} was not acknowledged within 30 minutes"),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn close(mut self) {
+        // Stop the consumers first, or they would get the requeued messages.
+        join_all(std::mem::take(&mut self.consumers).into_values().map(|it| it.consumer.cancel()))
+            .await;
+        self.unacked.clear();
+        self.flush().await;
+    }
+
+    async fn holder(&mut self, queue: &QueueHandle) -> Holder {
+        if self.holders.len() > HOLDERS_KEPT + self.consumers.len() {
+            self.flush().await;
+            let consumed = self.consumers.values().map(|it| it.queue.queue().id);
+            let used: Vec<_> =
+                consumed.chain(self.unacked.values().map(|(_, queue, _)| *queue)).collect();
+            self.holders.retain(|id, _| used.contains(id));
+        }
+        self.holders.entry(queue.queue().id).or_insert_with(|| queue.holder()).clone()
+    }
+}
+
+impl Channel {
+    /// Starts a consumer, and returns its tag.
+    pub(super) async fn consume(
+        &mut self,
+        cx: &mut Context,
+        queue: &str,
+        tag: String,
+        no_ack: bool,
+        is_exclusive: bool,
+    ) -> Result<String, Fault> {
+        let tag = if tag.is_empty() { format!("amq.ctag-{}", cx.queues.random_id()) } else { tag };
+        if self.consuming.consumers.values().any(|it| it.tag == tag) {
+            return Err(Fault::new(
+                ReplyCode::NotAllowed,
+                format!("consumer tag {tag:?} is in use"),
+            ));
+        }
+        let is_for_replies = queue == REPLY_TO;
+        let queue = match is_for_replies {
+            true => self.declare_reply_queue(cx, no_ack).await?,
+            false => self.open(cx, queue, Access::Work).await?,
+        };
+        cx.consumers_started += 1;
+        let id = u64::from(self.number) << CHANNEL_SHIFT | cx.consumers_started;
+        let credit = (!no_ack).then(|| Credit::new(self.consuming.prefetch));
+        let mut options = ConsumerOptions::default();
+        (options.tag, options.is_exclusive) = (id, is_exclusive);
+        options.credits = match &credit {
+            Some(credit) => vec![credit.clone(), self.consuming.shared_credit.clone()],
+            None => vec![Credit::new(AUTO_ACK_WINDOW)],
+        };
+        let holder = self.consuming.holder(&queue).await;
+        let consumer =
+            queue.consume(holder, options, cx.events.clone()).await.map_err(|error| {
+                match Fault::from(error) {
+                    fault if fault.code == ReplyCode::ResourceLocked => {
+                        Fault { code: ReplyCode::AccessRefused, ..fault }
+                    }
+                    fault => fault,
+                }
+            })?;
+        let subscription =
+            Subscription { tag: tag.clone(), queue, credit, is_for_replies, consumer };
+        self.consuming.consumers.insert(id, subscription);
+        Ok(tag)
+    }
+
+    /// Writes a consumer's messages. Those of a cancelled consumer go back to their queue.
+    pub(in crate::amqp) fn deliver(
+        &mut self,
+        cx: &Context,
+        event: ConsumerEvent,
+    ) -> Result<(), Fault> {
+        let Some(subscription) = self.consuming.consumers.get(&event.tag) else { return Ok(()) };
+        let (consumer_tag, no_ack) = (subscription.tag.clone(), subscription.credit.is_none());
+        let queue = subscription.queue.clone();
+        match event.records.map_err(Fault::from) {
+            Ok(records) => {
+                for (delivery, held) in records {
+                    self.write(cx, &queue, (delivery, held), no_ack, |delivery_tag, message| {
+                        Method::BasicDeliver {
+                            consumer_tag: consumer_tag.clone(),
+                            delivery_tag,
+                            redelivered: message.is_redelivered,
+                            exchange: message.exchange.clone(),
+                            routing_key: message.routing_key.clone(),
+                        }
+                    });
+                }
+            }
+            Err(fault) if fault.code == ReplyCode::NotFound && cx.accepts_cancel => {
+                self.consuming.consumers.remove(&event.tag);
+                cx.outbox.push(self.number, &Method::BasicCancel { consumer_tag, no_wait: true });
+            }
+            Err(fault) => return Err(fault),
+        }
+        Ok(())
+    }
+
+    pub(super) async fn get(
+        &mut self,
+        cx: &mut Context,
+        queue: &str,
+        no_ack: bool,
+    ) -> Result<Option<Method>, Fault> {
+        let queue = self.open(cx, queue, Access::Work).await?;
+        self.catch_up(cx).await;
+        let holder = self.consuming.holder(&queue).await;
+        let Some(record) = queue.get(&holder).await? else {
+            return Ok(Some(Method::BasicGetEmpty { reserved: String::new() }));
+        };
+        let (messages, _) = super::topology::counts(&queue).await?;
+        self.write(cx, &queue, record, no_ack, |delivery_tag, message| Method::BasicGetOk {
+            delivery_tag,
+            redelivered: message.is_redelivered,
+            exchange: message.exchange.clone(),
+            routing_key: message.routing_key.clone(),
+            messages,
+        });
+        Ok(None)
+    }
+
+    fn write(
+        &mut self,
+        cx: &Context,
+        queue: &QueueHandle,
+        (delivery, mut held): (QueueDelivery, Held),
+        no_ack: bool,
+        method: impl FnOnce(u64, &Outgoing) -> Method,
+    ) {
+        self.consuming.last_tag += 1;
+        let (tag, message) = (self.consuming.last_tag, Outgoing::of(delivery, queue.queue()));
+        cx.outbox.push_message(
+            self.number,
+            &method(tag, &message),
+            &message.properties,
+            &message.body,
+        );
+        held.mark_delivered();
+        if no_ack {
+            cx.outbox.ack_when_written(held);
+        } else {
+            self.consuming.unacked.insert(tag, (held, queue.queue().id, Instant::now()));
+        }
+    }
+
+    /// Direct replies go through an ordinary exclusive queue, which any broker can reach.
+    async fn declare_reply_queue(
+        &mut self,
+        cx: &mut Context,
+        no_ack: bool,
+    ) -> Result<QueueHandle, Fault> {
+        if !no_ack || self.consuming.reply_queue().is_some() {
+            return Err(Fault::precondition(
+                "a channel may have one reply consumer, which must not ack",
+            ));
+        }
+        let mut settings = QueueSettings::default();
+        settings.auto_delete = true;
+        let mut new =
+            NewQueue::new(cx.name(&format!("{REPLY_TO}.{}", cx.queues.random_id())), settings);
+        new.is_exclusive = true;
+        Ok(cx.queues.declare(&new).await?)
+    }
+}

@@ -1,0 +1,230 @@
+//! One channel of a connection. `publish`, `consume` and `topology` hold its three groups of methods.
+
+mod consume;
+mod publish;
+mod topology;
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tidelog_amqp::{Method, Payload, ReplyCode};
+use tidelog_core::Core;
+use tidelog_core::queues::{Access, Action, ConsumerEvent, QualifiedName, QueueHandle, Queues};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use self::consume::Consuming;
+pub(super) use self::consume::{ACK_TIMEOUT, channel_of_consumer};
+pub(super) use self::publish::Published;
+use self::publish::Publishing;
+use super::fault::Fault;
+use super::handshake::Opened;
+use super::transport::Outbox;
+
+/// The pseudo-queue of RabbitMQ's direct reply-to.
+const REPLY_TO: &str = "amq.rabbitmq.reply-to";
+
+/// What the channels of a connection share.
+pub(super) struct Context {
+    pub(super) core: Arc<Core>,
+    pub(super) queues: Queues,
+    pub(super) outbox: Arc<Outbox>,
+    /// The pending publishes, and the results that their channels have not seen yet.
+    pub(super) publishes: FuturesUnordered<BoxFuture<'static, Published>>,
+    pub(super) published: Vec<Published>,
+    /// Any name in the virtual host.
+    scope: QualifiedName,
+    events: mpsc::Sender<ConsumerEvent>,
+    accepts_cancel: bool,
+    consumers_started: u64,
+    /// When an unroutable message last made the broker refresh its bindings.
+    refreshed_at: Option<Instant>,
+}
+
+pub(super) struct Channel {
+    number: u16,
+    publishing: Publishing,
+    consuming: Consuming,
+    /// The queue that an empty name stands for.
+    last_declared: String,
+}
+
+impl Context {
+    pub(super) fn new(
+        core: &Arc<Core>,
+        opened: &Opened,
+        outbox: &Arc<Outbox>,
+        events: mpsc::Sender<ConsumerEvent>,
+    ) -> Self {
+        Self {
+            core: Arc::clone(core),
+            queues: opened.session.queues_of_connection(),
+            outbox: Arc::clone(outbox),
+            publishes: FuturesUnordered::new(),
+            published: Vec::new(),
+            scope: QualifiedName::new(&opened.namespace, ""),
+            events,
+            accepts_cancel: opened.accepts_cancel,
+            consumers_started: 0,
+            refreshed_at: None,
+        }
+    }
+
+    pub(super) async fn finish_publishes(&mut self) {
+        while let Some(published) = self.publishes.next().await {
+            self.published.push(published);
+        }
+    }
+
+    fn name(&self, name: &str) -> QualifiedName {
+        self.scope.sibling(name)
+    }
+}
+
+impl Channel {
+    pub(super) fn new(number: u16) -> Self {
+        Self {
+            number,
+            publishing: Publishing::default(),
+            consuming: Consuming::default(),
+            last_declared: String::new(),
+        }
+    }
+
+    pub(super) async fn handle(&mut self, cx: &mut Context, payload: Payload) -> Result<(), Fault> {
+        let (cause, handled) = match payload {
+            Payload::Method(method) if !self.publishing.expects_content() => {
+                let cause = method.ids();
+                let response = self.call(cx, method).await;
+                (cause, response.map(|it| it.iter().for_each(|it| cx.outbox.push(self.number, it))))
+            }
+            content => (publish::BASIC_PUBLISH, self.receive_content(cx, content).await),
+        };
+        handled.map_err(|fault| Fault { cause, ..fault })
+    }
+
+    /// Fails if the client has taken too long to send a message, or to ack one.
+    pub(super) fn check_timeouts(&self) -> Result<(), Fault> {
+        self.publishing.check_timeout().and_then(|()| self.consuming.check_timeout())
+    }
+
+    /// Cancels the consumers, and requeues the unacked messages.
+    pub(super) async fn close(self) {
+        self.consuming.close().await;
+    }
+
+    /// Runs a method, and returns its response.
+    async fn call(&mut self, cx: &mut Context, method: Method) -> Result<Option<Method>, Fault> {
+        let requeue_or_reject = |requeue: bool, action: Action| match requeue {
+            true => action,
+            false => Action::Reject { error: "an AMQP consumer rejected the message".to_owned() },
+        };
+        match method {
+            Method::BasicPublish { immediate: true, .. } => {
+                Err(Fault::not_implemented("the immediate flag"))
+            }
+            Method::BasicPublish { exchange, routing_key, mandatory, .. } => {
+                self.publishing.begin(exchange, routing_key, mandatory);
+                Ok(None)
+            }
+            Method::BasicAck { delivery_tag, multiple } => {
+                self.consuming.settle(delivery_tag, multiple, &Action::Ack)
+            }
+            // As in RabbitMQ 4, only `reject` counts against a delivery limit.
+            Method::BasicNack { delivery_tag, multiple, requeue } => {
+                let action = requeue_or_reject(requeue, Action::Release { delay_ms: 0 });
+                self.consuming.settle(delivery_tag, multiple, &action)
+            }
+            Method::BasicReject { delivery_tag, requeue } => {
+                let retry = Action::Retry {
+                    delay_ms: Some(0),
+                    error: "an AMQP consumer requeued the message".to_owned(),
+                };
+                self.consuming.settle(delivery_tag, false, &requeue_or_reject(requeue, retry))
+            }
+            Method::BasicRecover { requeue: true } => {
+                self.consuming.settle(0, true, &Action::Release { delay_ms: 0 })?;
+                Ok(Some(Method::BasicRecoverOk {}))
+            }
+            Method::BasicRecoverAsync { requeue: true } => {
+                self.consuming.settle(0, true, &Action::Release { delay_ms: 0 })
+            }
+            Method::BasicRecover { .. } | Method::BasicRecoverAsync { .. } => {
+                Err(Fault::not_implemented("basic.recover without requeue"))
+            }
+            Method::BasicQos { prefetch_size: 0, prefetch_count, global } => {
+                self.consuming.set_prefetch(prefetch_count, global);
+                Ok(Some(Method::BasicQosOk {}))
+            }
+            Method::BasicQos { .. } => {
+                Err(Fault::not_implemented("a prefetch size: use a prefetch count"))
+            }
+            Method::BasicConsume {
+                queue,
+                consumer_tag,
+                no_ack,
+                exclusive,
+                no_wait,
+                arguments,
+                ..
+            } => {
+                super::arguments::check_consumer(&arguments)?;
+                let consumer_tag =
+                    Box::pin(self.consume(cx, &queue, consumer_tag, no_ack, exclusive)).await?;
+                Ok((!no_wait).then_some(Method::BasicConsumeOk { consumer_tag }))
+            }
+            Method::BasicCancel { consumer_tag, no_wait } => {
+                self.consuming.cancel(&consumer_tag).await;
+                Ok((!no_wait).then_some(Method::BasicCancelOk { consumer_tag }))
+            }
+            Method::BasicCancelOk { .. } | Method::ChannelFlowOk { .. } => Ok(None),
+            Method::BasicGet { queue, no_ack, .. } => Box::pin(self.get(cx, &queue, no_ack)).await,
+            Method::ConfirmSelect { no_wait } => {
+                self.publishing.select_confirms();
+                Ok((!no_wait).then_some(Method::ConfirmSelectOk {}))
+            }
+            Method::ChannelFlow { active: true } => {
+                Ok(Some(Method::ChannelFlowOk { active: true }))
+            }
+            Method::ChannelFlow { .. } => {
+                Err(Fault::not_implemented("channel.flow: use basic.qos"))
+            }
+            Method::AccessRequest { .. } => Ok(Some(Method::AccessRequestOk { ticket: 1 })),
+            Method::TxSelect {} | Method::TxCommit {} | Method::TxRollback {} => {
+                Err(Fault::not_implemented("tx transactions: use publisher confirms"))
+            }
+            Method::ChannelOpen { .. } => {
+                Err(Fault::new(ReplyCode::ChannelError, "the channel is already open"))
+            }
+            method => Box::pin(self.change_topology(cx, method)).await,
+        }
+    }
+
+    /// Waits until the client's earlier publishes and acks have taken effect.
+    async fn catch_up(&mut self, cx: &mut Context) {
+        let settled = self.consuming.flush();
+        cx.finish_publishes().await;
+        settled.await;
+    }
+
+    fn queue_name(&self, cx: &Context, name: &str) -> Result<QualifiedName, Fault> {
+        match (name, &*self.last_declared) {
+            ("", "") => {
+                Err(Fault::new(ReplyCode::NotFound, "the channel has not declared a queue"))
+            }
+            ("", last) => Ok(cx.name(last)),
+            _ => Ok(cx.name(name)),
+        }
+    }
+
+    async fn open(
+        &mut self,
+        cx: &mut Context,
+        name: &str,
+        access: Access,
+    ) -> Result<QueueHandle, Fault> {
+        let name = self.queue_name(cx, name)?;
+        Ok(cx.queues.open(&name, access).await?)
+    }
+}

@@ -1,0 +1,254 @@
+//! Assembles the messages that a client publishes, routes them, and confirms them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::FutureExt;
+use tidelog_amqp::{Method, Payload, Properties, ReplyCode};
+use tidelog_core::auth::Principal;
+use tidelog_core::config::AuthorizationMode;
+use tidelog_core::limits::{self, Backoff};
+use tidelog_core::{Error, Reservation};
+use tidelog_types::ErrorCode;
+use tokio::time::Instant;
+
+use super::{Channel, Context, REPLY_TO};
+use crate::amqp::fault::Fault;
+use crate::amqp::message::to_record;
+
+pub(super) const BASIC_PUBLISH: (u16, u16) = (60, 40);
+
+/// How often at most an unroutable message makes a connection check that its bindings are current.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The publishing side of a channel.
+#[derive(Debug, Default)]
+pub(super) struct Publishing {
+    incoming: Option<Incoming>,
+    /// The number of the last publish, once the client has asked for confirms.
+    sequence: Option<u64>,
+    unconfirmed: BTreeSet<u64>,
+}
+
+/// A message whose frames are arriving.
+#[derive(Debug)]
+struct Incoming {
+    exchange: String,
+    routing_key: String,
+    is_mandatory: bool,
+    began: Instant,
+    content: Option<Content>,
+}
+
+#[derive(Debug)]
+struct Content {
+    properties: Bytes,
+    body: BytesMut,
+    missing_bytes: usize,
+    memory: Reservation,
+}
+
+/// The result of a publish.
+#[derive(Debug)]
+pub(in crate::amqp) struct Published {
+    pub(in crate::amqp) channel: u16,
+    sequence: Option<u64>,
+    result: Result<(), Error>,
+}
+
+impl Publishing {
+    pub(super) fn begin(&mut self, exchange: String, routing_key: String, is_mandatory: bool) {
+        self.incoming = Some(Incoming {
+            exchange,
+            routing_key,
+            is_mandatory,
+            began: Instant::now(),
+            content: None,
+        });
+    }
+
+    pub(super) const fn expects_content(&self) -> bool {
+        self.incoming.is_some()
+    }
+
+    pub(super) fn select_confirms(&mut self) {
+        self.sequence.get_or_insert(0);
+    }
+
+    /// A message that never ends would hold its memory forever.
+    pub(super) fn check_timeout(&self) -> Result<(), Fault> {
+        match &self.incoming {
+            Some(Incoming { began, .. }) if began.elapsed() > limits::TIMEOUT_MAX => {
+                Err(Fault::precondition("timed out waiting for the rest of a message"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Channel {
+    /// Takes a frame that follows `basic.publish`, and publishes the message after its last one.
+    pub(super) async fn receive_content(
+        &mut self,
+        cx: &mut Context,
+        payload: Payload,
+    ) -> Result<(), Fault> {
+        let content = self.publishing.incoming.as_mut().map(|incoming| &mut incoming.content);
+        let content = match (content, payload) {
+            (Some(None), Payload::Header(bytes, _))
+                if bytes > limits::AMQP_BODY_BYTES_MAX as u64 =>
+            {
+                let max = limits::AMQP_BODY_BYTES_MAX;
+                return Err(Fault::precondition(format!(
+                    "message size {bytes} is larger than the maximum of {max}"
+                )));
+            }
+            (Some(content @ None), Payload::Header(bytes, properties)) => {
+                let mut memory = cx.core.receive_budget().empty();
+                reserve(cx, &mut memory, properties.len()).await?;
+                // Copy the properties, or they would keep the whole read buffer in memory.
+                let (properties, body) = (Bytes::copy_from_slice(&properties), BytesMut::new());
+                content.insert(Content { properties, body, missing_bytes: bytes as usize, memory })
+            }
+            (Some(Some(content)), Payload::Body(part)) => {
+                let too_long =
+                    || Fault::new(ReplyCode::FrameError, "the body is longer than its header says");
+                content.missing_bytes =
+                    content.missing_bytes.checked_sub(part.len()).ok_or_else(too_long)?;
+                reserve(cx, &mut content.memory, part.len()).await?;
+                content.body.extend_from_slice(&part);
+                content
+            }
+            _ => {
+                let text = "a message must be basic.publish, a content header and its body frames";
+                return Err(Fault::new(ReplyCode::UnexpectedFrame, text));
+            }
+        };
+        if content.missing_bytes > 0 {
+            return Ok(());
+        }
+        let incoming = self.publishing.incoming.take().expect("content belongs to a message");
+        self.publish(cx, incoming).await
+    }
+
+    /// Confirms finished publishes. Without confirms, a failure is an error of the channel.
+    pub(in crate::amqp) fn confirm(
+        &mut self,
+        cx: &Context,
+        results: Vec<Published>,
+    ) -> Result<(), Fault> {
+        let (unconfirmed, mut acked, mut lost) =
+            (&mut self.publishing.unconfirmed, Vec::new(), Ok(()));
+        for Published { sequence, result, .. } in results {
+            sequence.inspect(|sequence| _ = unconfirmed.remove(sequence));
+            match (sequence, result) {
+                (Some(sequence), Ok(())) => acked.push(sequence),
+                (Some(delivery_tag), Err(error)) if error.retriable || is_overflow(&error) => {
+                    cx.outbox.push(
+                        self.number,
+                        &Method::BasicNack { delivery_tag, multiple: false, requeue: false },
+                    );
+                }
+                // The queue's overflow setting asks for this.
+                (None, Err(error)) if is_overflow(&error) => {}
+                // A nack could not say what is wrong with the message.
+                (_, Err(error)) => {
+                    lost = lost.and(Err(Fault { cause: BASIC_PUBLISH, ..error.into() }))
+                }
+                (None, Ok(())) => {}
+            }
+        }
+        // One frame acks everything below the oldest pending publish, unless that would cover a failure.
+        let oldest =
+            if lost.is_ok() { unconfirmed.first().copied().unwrap_or(u64::MAX) } else { 0 };
+        acked.sort_unstable();
+        let (prefix, rest) = acked.split_at(acked.partition_point(|sequence| *sequence < oldest));
+        let acks = prefix
+            .last()
+            .map(|last| (last, prefix.len() > 1))
+            .into_iter()
+            .chain(rest.iter().map(|it| (it, false)));
+        for (&delivery_tag, multiple) in acks {
+            cx.outbox.push(self.number, &Method::BasicAck { delivery_tag, multiple });
+        }
+        if lost.is_err() {
+            // Later acks must not cover it either.
+            unconfirmed.insert(0);
+        }
+        lost
+    }
+
+    async fn publish(&mut self, cx: &mut Context, incoming: Incoming) -> Result<(), Fault> {
+        let Incoming { exchange, routing_key, is_mandatory, content, .. } = incoming;
+        let Content { properties: mut encoded, body, memory, .. } =
+            content.expect("the message is complete");
+        let (mut properties, body) = (Properties::decode(encoded.clone())?, body.freeze());
+        check_user(cx, &properties)?;
+        if properties.reply_to.as_deref() == Some(REPLY_TO.as_bytes()) {
+            let missing =
+                || Fault::precondition("the channel does not consume from amq.rabbitmq.reply-to");
+            properties.reply_to =
+                Some(self.consuming.reply_queue().ok_or_else(missing)?.to_owned().into());
+            encoded = properties.encode();
+        }
+        let record =
+            to_record(&exchange, &routing_key, &properties, encoded.clone(), body.clone())?;
+        let name = cx.name(&exchange);
+        let mut sent = cx.queues.publish(&name, &record).await?;
+        if sent.is_none() && cx.refreshed_at.is_none_or(|time| time.elapsed() > REFRESH_INTERVAL) {
+            cx.queues.refresh().await?;
+            cx.refreshed_at = Some(Instant::now());
+            sent = cx.queues.publish(&name, &record).await?;
+        }
+        if sent.is_none() && is_mandatory {
+            let (code, text) = (ReplyCode::NoRoute as u16, ReplyCode::NoRoute.name().to_owned());
+            let method = Method::BasicReturn { code, text, exchange, routing_key };
+            cx.outbox.push_message(self.number, &method, &encoded, &body);
+        }
+        self.publishing.sequence = self.publishing.sequence.map(|last| last + 1);
+        let (channel, sequence) = (self.number, self.publishing.sequence);
+        self.publishing.unconfirmed.extend(sequence);
+        let published = move |result| {
+            drop(memory);
+            Published { channel, sequence, result }
+        };
+        match sent {
+            Some(sent) => cx.publishes.push(sent.map(published).boxed()),
+            None => cx.published.push(published(Ok(()))),
+        }
+        Ok(())
+    }
+}
+
+fn is_overflow(error: &Error) -> bool {
+    error.error_code() == Ok(ErrorCode::QueueFull)
+}
+
+/// As in RabbitMQ, consumers can trust `user_id`.
+fn check_user(cx: &Context, properties: &Properties) -> Result<(), Fault> {
+    let Some(claimed) = &properties.user_id else { return Ok(()) };
+    match &cx.queues.session().caller().principal {
+        Principal::User(user) if user.as_bytes() == claimed => Ok(()),
+        Principal::Anonymous if cx.core.authorization() == AuthorizationMode::Off => Ok(()),
+        _ => Err(Fault::precondition("the user_id property is not the authenticated user")),
+    }
+}
+
+/// Waits for memory. The broker does not read meanwhile, which slows the client down.
+async fn reserve(cx: &mut Context, memory: &mut Reservation, bytes: usize) -> Result<(), Fault> {
+    let mut waiting = None;
+    while !memory.grow(bytes) {
+        let (backoff, deadline) = waiting
+            .get_or_insert_with(|| (Backoff::default(), Instant::now() + limits::MESSAGE_TIMEOUT));
+        // The connection's own pending publishes may hold the memory.
+        cx.finish_publishes().await;
+        if !backoff.wait(*deadline).await {
+            return Err(Fault::new(
+                ReplyCode::ResourceError,
+                "no memory for the message (limits.receive_bytes)",
+            ));
+        }
+    }
+    Ok(())
+}

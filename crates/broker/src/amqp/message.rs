@@ -1,0 +1,134 @@
+//! Converts between AMQP messages and records.
+//!
+//! The body is the record's value. The exchange, the routing key and the exact properties are in
+//! `amqp.*` headers. Simple header values are also plain headers, for other protocols and for routing.
+
+use bytes::Bytes;
+use tidelog_amqp::{Properties, Table, Value};
+use tidelog_core::queues::{Death, EXCHANGE, Queue, ROUTING_KEY, deaths, header, text_header};
+use tidelog_proto::v1::{QueueDelivery, Record, RecordHeader};
+use tidelog_types::queue;
+
+use super::arguments::TTL_MS_MIN;
+use super::fault::Fault;
+
+const PROPERTIES: &str = "amqp.properties";
+
+/// The most bytes of another protocol's headers that a message gets. They must fit into one frame.
+const FOREIGN_HEADERS_BYTES_MAX: usize = 64 << 10;
+
+const PERSISTENT: u8 = 2;
+
+pub(super) fn to_record(
+    exchange: &str,
+    routing_key: &str,
+    properties: &Properties,
+    encoded: Bytes,
+    body: Bytes,
+) -> Result<Record, Fault> {
+    let mut headers = Vec::new();
+    let mut add = |name: &str, value: Bytes| {
+        headers.push(RecordHeader { name: name.to_owned(), value: Some(value) })
+    };
+    for (name, value) in properties.headers.iter().flat_map(Table::iter) {
+        if ["CC", "BCC"].contains(&name) {
+            return Err(Fault::precondition(
+                "Tidelog does not support routing by the headers CC and BCC",
+            ));
+        }
+        // A client that publishes a dead letter again must not pass on the broker's own notes.
+        if !name.starts_with("amqp.") && !name.starts_with("dlq.") {
+            value.to_plain().into_iter().for_each(|value| add(name, value));
+        }
+    }
+    if let Some(expiration) = &properties.expiration {
+        let ttl_ms = std::str::from_utf8(expiration).ok().and_then(|text| text.parse::<u64>().ok());
+        let ttl_ms = ttl_ms.ok_or_else(|| {
+            Fault::precondition("invalid expiration: it must be a number of milliseconds")
+        })?;
+        add(queue::TTL, ttl_ms.max(TTL_MS_MIN).to_string().into());
+    }
+    if !exchange.is_empty() {
+        add(EXCHANGE, exchange.to_owned().into());
+    }
+    add(ROUTING_KEY, routing_key.to_owned().into());
+    add(PROPERTIES, encoded);
+    Ok(Record { key: None, value: Some(body), headers, time_ms: None })
+}
+
+/// A message for a consumer.
+pub(super) struct Outgoing {
+    pub(super) exchange: String,
+    pub(super) routing_key: String,
+    pub(super) is_redelivered: bool,
+    /// Encoded.
+    pub(super) properties: Bytes,
+    pub(super) body: Bytes,
+}
+
+impl Outgoing {
+    pub(super) fn of(delivery: QueueDelivery, queue: &Queue) -> Self {
+        let record = delivery.record.unwrap_or_default();
+        // Any producer can write this header, and malformed properties would break the consumer.
+        let stored = header(&record, PROPERTIES).and_then(|it| Properties::decode(it.clone()).ok());
+        let mut properties = stored.unwrap_or_else(|| foreign_properties(&record));
+        add_deaths(&mut properties, &deaths(&record));
+        if delivery.failures > 0 && queue.settings.delivery_limit.is_some() {
+            properties
+                .headers
+                .get_or_insert_default()
+                .insert("x-delivery-count", Value::I64(delivery.failures.into()));
+        }
+        Self {
+            exchange: text_header(&record, EXCHANGE).unwrap_or_default().to_owned(),
+            routing_key: text_header(&record, ROUTING_KEY).unwrap_or(&queue.name.name).to_owned(),
+            is_redelivered: delivery.delivery_count > 1,
+            properties: properties.encode(),
+            body: record.value.unwrap_or_default(),
+        }
+    }
+}
+
+/// The properties of a record that another protocol has written.
+fn foreign_properties(record: &Record) -> Properties {
+    let mut room = FOREIGN_HEADERS_BYTES_MAX;
+    let headers = record.headers.iter().filter(|it| it.name.len() <= 255).filter_map(|it| {
+        room = room.checked_sub(it.name.len() + it.value.as_ref().map_or(0, Bytes::len) + 6)?;
+        Some((it.name.as_str(), it.value.clone().map_or(Value::Void, Value::String)))
+    });
+    let mut properties = Properties::default();
+    (properties.headers, properties.delivery_mode) = (Some(headers.collect()), Some(PERSISTENT));
+    properties
+}
+
+/// Adds RabbitMQ's headers for a dead letter.
+fn add_deaths(properties: &mut Properties, deaths: &[Death]) {
+    let (Some(last), Some(first)) =
+        (deaths.first(), deaths.iter().rev().min_by_key(|it| it.time_ms))
+    else {
+        return;
+    };
+    properties.expiration = None;
+    let headers = properties.headers.get_or_insert_default();
+    headers.insert("x-death", Value::Array(deaths.iter().map(death_entry).collect()));
+    for (which, death) in [("first", first), ("last", last)] {
+        for (field, value) in
+            [("queue", &death.queue), ("reason", &death.reason), ("exchange", &death.exchange)]
+        {
+            headers.insert(&format!("x-{which}-death-{field}"), value.as_str());
+        }
+    }
+}
+
+fn death_entry(death: &Death) -> Value {
+    let fields = [
+        ("count", Value::I64(death.count.cast_signed())),
+        ("reason", death.reason.as_str().into()),
+        ("queue", death.queue.as_str().into()),
+        ("time", Value::Timestamp(death.time_ms.unsigned_abs() / 1_000)),
+        ("exchange", death.exchange.as_str().into()),
+        ("routing-keys", Value::Array(vec![death.routing_key.as_str().into()])),
+    ];
+    let expiration = death.ttl_ms.map(|ms| ("original-expiration", ms.to_string().as_str().into()));
+    Value::Table(fields.into_iter().chain(expiration).collect())
+}

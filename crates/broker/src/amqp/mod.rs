@@ -1,0 +1,24 @@
+//! The AMQP 0-9-1 front end. `docs/amqp.md` lists its differences from RabbitMQ.
+//!
+//! One task serves each connection. After the `handshake`, `connection` handles one event at a time:
+//! a frame, the records of a consumer, or the result of a publish. It passes each to its `channel`,
+//! which calls [`tidelog_core::queues`]. `transport` reads and writes the socket, `message` converts
+//! between messages and records, and `arguments` between declarations and settings.
+//!
+//! # Invariants
+//!
+//! - A publish is confirmed only when all its copies are on disk at a quorum. Without confirms, a
+//!   failed publish closes its channel, and closing waits for the pending ones.
+//! - A channel's messages enter each queue in the order in which they were published.
+//! - A method that reports on a queue sees the connection's earlier publishes and the channel's acks.
+//! - A message is acked automatically only after it has been written to the socket.
+
+mod arguments;
+mod channel;
+mod connection;
+mod fault;
+mod handshake;
+mod message;
+mod transport;
+
+pub(crate) use connection::serve;

@@ -1,0 +1,178 @@
+//! Reads frames from a connection, and writes frames and heartbeats to it.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use tidelog_amqp::{
+    FRAME_BYTES_MIN, Frame, Method, PROTOCOL_HEADER, write_content, write_heartbeat,
+};
+use tidelog_core::queues::{Action, Held};
+use tidelog_core::{BoxedIo, limits};
+use tidelog_types::sync::MutexExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+use super::fault::Ended;
+
+const READ_BYTES: usize = 64 << 10;
+
+/// The reading half of a connection.
+pub(super) struct Frames {
+    io: ReadHalf<BoxedIo>,
+    buffer: BytesMut,
+    pub(super) bytes_max: usize,
+    /// When the client last sent anything.
+    pub(super) heard_at: Instant,
+}
+
+impl Frames {
+    pub(super) fn new(io: ReadHalf<BoxedIo>) -> Self {
+        Self { io, buffer: BytesMut::new(), bytes_max: FRAME_BYTES_MIN, heard_at: Instant::now() }
+    }
+
+    /// Reads the client's protocol header, and returns whether it is that of AMQP 0-9-1.
+    pub(super) async fn speaks_our_protocol(&mut self) -> Result<bool, Ended> {
+        while self.buffer.len() < PROTOCOL_HEADER.len() {
+            self.fill().await?;
+        }
+        Ok(self.buffer.split_to(PROTOCOL_HEADER.len())[..] == PROTOCOL_HEADER)
+    }
+
+    /// Returns the next frame. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Frame, Ended> {
+        loop {
+            if let Some(frame) = Frame::split_from(&mut self.buffer, self.bytes_max)? {
+                return Ok(frame);
+            }
+            self.fill().await?;
+        }
+    }
+
+    /// Discards everything until the client closes the socket.
+    pub(super) async fn drain(&mut self) {
+        while self.fill().await.is_ok() {
+            self.buffer.clear();
+        }
+    }
+
+    async fn fill(&mut self) -> Result<(), Ended> {
+        if self.buffer.capacity() - self.buffer.len() < FRAME_BYTES_MIN {
+            self.buffer.reserve(READ_BYTES);
+        }
+        match self.io.read_buf(&mut self.buffer).await {
+            Ok(0) => Err(Ended::Broken("the client closed the socket".to_owned())),
+            Ok(_) => {
+                self.heard_at = Instant::now();
+                Ok(())
+            }
+            Err(err) => Err(Ended::Broken(err.to_string())),
+        }
+    }
+}
+
+/// The frames that wait to be written.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    state: Mutex<Unwritten>,
+    filled: Notify,
+    emptied: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Unwritten {
+    bytes: BytesMut,
+    /// The messages in `bytes` that are acked automatically.
+    acks: Vec<Held>,
+    frame_bytes_max: usize,
+    heartbeat: Option<Duration>,
+    is_closed: bool,
+}
+
+impl Outbox {
+    pub(super) fn tune(&self, frame_bytes_max: usize, heartbeat: Option<Duration>) {
+        self.change(|state| {
+            (state.frame_bytes_max, state.heartbeat) = (frame_bytes_max, heartbeat)
+        });
+    }
+
+    pub(super) fn push_protocol_header(&self) {
+        self.change(|state| state.bytes.extend_from_slice(&PROTOCOL_HEADER));
+    }
+
+    pub(super) fn push(&self, channel: u16, method: &Method) {
+        self.change(|state| method.write_frame(channel, &mut state.bytes));
+    }
+
+    pub(super) fn push_message(
+        &self,
+        channel: u16,
+        method: &Method,
+        properties: &[u8],
+        body: &[u8],
+    ) {
+        self.change(|state| {
+            method.write_frame(channel, &mut state.bytes);
+            write_content(&mut state.bytes, channel, properties, body, state.frame_bytes_max);
+        });
+    }
+
+    /// Acks a message once everything that was pushed so far has been written.
+    pub(super) fn ack_when_written(&self, held: Held) {
+        self.change(|state| state.acks.push(held));
+    }
+
+    /// Makes the writer end after the frames that it has.
+    pub(super) fn close(&self) {
+        self.change(|state| state.is_closed = true);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.state.locked().bytes.len()
+    }
+
+    /// Completes when the writer has taken frames.
+    pub(super) async fn emptied(&self) {
+        self.emptied.notified().await;
+    }
+
+    /// Writes frames until the outbox is closed, and heartbeats while there are none.
+    pub(super) async fn write(&self, mut io: WriteHalf<BoxedIo>) -> std::io::Result<()> {
+        loop {
+            let (mut bytes, acks, heartbeat, is_closed) = {
+                let state = &mut *self.state.locked();
+                (
+                    std::mem::take(&mut state.bytes),
+                    std::mem::take(&mut state.acks),
+                    state.heartbeat,
+                    state.is_closed,
+                )
+            };
+            self.emptied.notify_one();
+            while bytes.has_remaining() {
+                // A consumer may stop reading for as long as it may keep a message.
+                if timeout(super::channel::ACK_TIMEOUT, io.write_buf(&mut bytes)).await?? == 0 {
+                    return Err(std::io::ErrorKind::WriteZero.into());
+                }
+            }
+            timeout(super::channel::ACK_TIMEOUT, io.flush()).await??;
+            acks.into_iter().for_each(|held| held.settle(Action::Ack));
+            if is_closed {
+                return timeout(limits::HANDSHAKE_TIMEOUT, io.shutdown()).await?;
+            }
+            match heartbeat {
+                Some(interval) if timeout(interval / 2, self.filled.notified()).await.is_err() => {
+                    write_heartbeat(&mut self.state.locked().bytes);
+                }
+                Some(_) => {}
+                None => self.filled.notified().await,
+            }
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Unwritten)) {
+        change(&mut self.state.locked());
+        self.filled.notify_one();
+    }
+}

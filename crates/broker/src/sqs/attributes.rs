@@ -1,0 +1,156 @@
+//! Converts between the attributes of an SQS queue and the settings of a Tidelog queue.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use tidelog_core::queues::{DeadLetterTarget, QueueSettings};
+
+use super::failure::Failure;
+use super::{arn, name_in_arn};
+
+pub(super) type Attributes = BTreeMap<String, String>;
+
+pub(super) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+pub(super) const VISIBILITY_SECONDS_MAX: u64 = 12 * 60 * 60;
+pub(super) const DELAY_SECONDS_MAX: u64 = 900;
+pub(super) const WAIT_SECONDS_MAX: u64 = 20;
+
+const RETENTION_MS_DEFAULT: u64 = 4 * 24 * 60 * 60 * 1_000;
+const RETENTION_SECONDS_MAX: u64 = 14 * 24 * 60 * 60;
+const DEDUP_WINDOW_MS: u64 = 5 * 60 * 1_000;
+
+/// The attributes that only this front end acts on, with their defaults. The last three belong to
+/// FIFO queues.
+const STORED: [(&str, &str); 6] = [
+    ("DelaySeconds", "0"),
+    ("MaximumMessageSize", "1048576"),
+    ("ReceiveMessageWaitTimeSeconds", "0"),
+    ("ContentBasedDeduplication", "false"),
+    ("DeduplicationScope", "queue"),
+    ("FifoThroughputLimit", "perQueue"),
+];
+
+/// The attributes of features that Tidelog lacks. They can be read, and are then absent.
+pub(super) const UNSUPPORTED: [&str; 5] = [
+    "Policy",
+    "RedriveAllowPolicy",
+    "KmsMasterKeyId",
+    "KmsDataKeyReusePeriodSeconds",
+    "SqsManagedSseEnabled",
+];
+
+pub(super) fn defaults(is_fifo: bool) -> QueueSettings {
+    let mut settings = QueueSettings::default();
+    (settings.ttl_ms, settings.discards_expired) = (Some(RETENTION_MS_DEFAULT), true);
+    (settings.ordered, settings.dedup_window_ms) = (is_fifo, is_fifo.then_some(DEDUP_WINDOW_MS));
+    settings
+}
+
+/// The value of an attribute in [`STORED`].
+pub(super) fn stored<'a>(settings: &'a QueueSettings, name: &str) -> &'a str {
+    let default = || STORED.iter().find(|(it, _)| *it == name).map_or("", |(_, default)| default);
+    settings.attributes.get(&format!("sqs.{name}")).map_or_else(default, String::as_str)
+}
+
+pub(super) fn stored_number(settings: &QueueSettings, name: &str) -> u64 {
+    stored(settings, name).parse().unwrap_or_default()
+}
+
+pub(super) fn apply(settings: &mut QueueSettings, attributes: &Attributes) -> Result<(), Failure> {
+    for (name, value) in attributes {
+        let wrong = |allowed: String| {
+            Failure::new(
+                "InvalidAttributeValue",
+                format!("{name} is {:?}, but must be {allowed}", format!("{value:.100}")),
+            )
+        };
+        let number = |min: u64, max: u64| {
+            let number = value.parse().ok().filter(|number| (min..=max).contains(number));
+            number.ok_or_else(|| wrong(format!("a number from {min} to {max}")))
+        };
+        let one_of = |words: [&str; 2]| {
+            let word = words.into_iter().find(|word| word.eq_ignore_ascii_case(value));
+            word.map(str::to_owned).ok_or_else(|| wrong(words.join(" or ")))
+        };
+        let to_store = match name.as_str() {
+            "DelaySeconds" => Some(number(0, DELAY_SECONDS_MAX)?.to_string()),
+            "MaximumMessageSize" => Some(number(1_024, MESSAGE_BYTES_MAX)?.to_string()),
+            "ReceiveMessageWaitTimeSeconds" => Some(number(0, WAIT_SECONDS_MAX)?.to_string()),
+            "ContentBasedDeduplication" if settings.ordered => Some(one_of(["true", "false"])?),
+            "DeduplicationScope" if settings.ordered => Some(one_of(["queue", "messageGroup"])?),
+            "FifoThroughputLimit" if settings.ordered => {
+                Some(one_of(["perQueue", "perMessageGroupId"])?)
+            }
+            "VisibilityTimeout" => {
+                settings.lease_ms = number(0, VISIBILITY_SECONDS_MAX)? * 1_000;
+                None
+            }
+            "MessageRetentionPeriod" => {
+                settings.ttl_ms = Some(number(60, RETENTION_SECONDS_MAX)? * 1_000);
+                None
+            }
+            "RedrivePolicy" => {
+                (settings.dead_letter, settings.delivery_limit) = redrive_policy(value)?;
+                None
+            }
+            "FifoQueue" if value.eq_ignore_ascii_case(&settings.ordered.to_string()) => None,
+            "FifoQueue" => {
+                return Err(wrong("true exactly if the queue's name ends with .fifo".to_owned()));
+            }
+            name if UNSUPPORTED.contains(&name) && ["", "false"].contains(&&**value) => None,
+            name if UNSUPPORTED.contains(&name) => {
+                return Err(Failure::unsupported(&format!("the attribute {name}")));
+            }
+            _ => return Err(unknown(name)),
+        };
+        settings.attributes.extend(to_store.map(|value| (format!("sqs.{name}"), value)));
+    }
+    Ok(())
+}
+
+/// The attributes that [`apply`] can set.
+pub(super) fn describe(settings: &QueueSettings) -> Attributes {
+    let own = &STORED[..if settings.ordered { STORED.len() } else { 3 }];
+    let mut attributes: Attributes =
+        own.iter().map(|(name, _)| ((*name).into(), stored(settings, name).into())).collect();
+    let mut add = |name: &str, value: String| attributes.insert(name.to_owned(), value);
+    add("VisibilityTimeout", (settings.lease_ms / 1_000).to_string());
+    add(
+        "MessageRetentionPeriod",
+        settings.ttl_ms.map_or(RETENTION_SECONDS_MAX, |ms| ms / 1_000).to_string(),
+    );
+    if settings.ordered {
+        add("FifoQueue", true.to_string());
+    }
+    if let (DeadLetterTarget::Queue(target), Some(limit)) =
+        (&settings.dead_letter, settings.delivery_limit)
+    {
+        add(
+            "RedrivePolicy",
+            json!({"deadLetterTargetArn": arn(target), "maxReceiveCount": limit}).to_string(),
+        );
+    }
+    attributes
+}
+
+pub(super) fn unknown(name: &str) -> Failure {
+    Failure::new("InvalidAttributeName", format!("unknown attribute {:?}", format!("{name:.100}")))
+}
+
+fn redrive_policy(text: &str) -> Result<(DeadLetterTarget, Option<u64>), Failure> {
+    if text.is_empty() {
+        return Ok((DeadLetterTarget::Discard, None));
+    }
+    let policy: Value = serde_json::from_str(text).unwrap_or_default();
+    let count = &policy["maxReceiveCount"];
+    let count = count
+        .as_u64()
+        .or_else(|| count.as_str()?.parse().ok())
+        .filter(|it| (1..=1_000).contains(it));
+    match (policy["deadLetterTargetArn"].as_str(), count) {
+        (Some(arn), Some(_)) => Ok((DeadLetterTarget::Queue(name_in_arn(arn)?.to_owned()), count)),
+        _ => Err(Failure::invalid(
+            "RedrivePolicy must be JSON with deadLetterTargetArn, and maxReceiveCount from 1 to 1000",
+        )),
+    }
+}

@@ -1,0 +1,82 @@
+//! The errors of SQS.
+
+use hyper::StatusCode;
+use tidelog_core::Error;
+use tidelog_types::ErrorCode;
+
+/// A failed action, or a failed entry of a batch.
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    pub(super) status: StatusCode,
+    /// The name of the error's shape in the API model.
+    pub(super) kind: &'static str,
+    pub(super) message: String,
+}
+
+impl Failure {
+    pub(super) fn new(kind: &'static str, message: impl Into<String>) -> Self {
+        Self { status: StatusCode::BAD_REQUEST, kind, message: message.into() }
+    }
+
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Self::new("InvalidParameterValue", message)
+    }
+
+    pub(super) fn unsupported(feature: &str) -> Self {
+        Self::new("UnsupportedOperation", format!("Tidelog does not support {feature}"))
+    }
+
+    /// The error's code in the older query protocol. SDKs still report that one.
+    pub(super) fn query_error(&self) -> String {
+        let code = match self.kind {
+            "QueueDoesNotExist" => "AWS.SimpleQueueService.NonExistentQueue".to_owned(),
+            "QueueNameExists" => "QueueAlreadyExists".to_owned(),
+            "BatchEntryIdsNotDistinct"
+            | "BatchRequestTooLong"
+            | "EmptyBatchRequest"
+            | "InvalidBatchEntryId"
+            | "MessageNotInflight"
+            | "TooManyEntriesInBatchRequest"
+            | "UnsupportedOperation" => {
+                format!("AWS.SimpleQueueService.{}", self.kind)
+            }
+            kind => kind.to_owned(),
+        };
+        format!("{code};{}", if self.status.is_server_error() { "Receiver" } else { "Sender" })
+    }
+}
+
+impl From<Error> for Failure {
+    /// SDKs retry every error with a status of 500 or above.
+    fn from(error: Error) -> Self {
+        use ErrorCode as Code;
+        let (status, kind) = match error.error_code() {
+            Ok(Code::ResourceNotFound) => (StatusCode::BAD_REQUEST, "QueueDoesNotExist"),
+            Ok(Code::Unauthenticated) => (StatusCode::FORBIDDEN, "InvalidClientTokenId"),
+            Ok(
+                Code::TopicAuthorizationFailed | Code::GroupAuthorizationFailed | Code::QueueLocked,
+            ) => (StatusCode::FORBIDDEN, "AccessDenied"),
+            Ok(Code::QuotaExceeded) => (StatusCode::BAD_REQUEST, "RequestThrottled"),
+            Ok(Code::QueueFull) => (StatusCode::FORBIDDEN, "OverLimit"),
+            Ok(Code::Unsupported) => (StatusCode::BAD_REQUEST, "UnsupportedOperation"),
+            Ok(Code::UnknownServerError) => (StatusCode::INTERNAL_SERVER_ERROR, "InternalFailure"),
+            _ if error.retriable => (StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
+            _ => (StatusCode::BAD_REQUEST, "InvalidParameterValue"),
+        };
+        Self { status, kind, message: error.message }
+    }
+}
+
+impl From<serde_json::Error> for Failure {
+    fn from(error: serde_json::Error) -> Self {
+        let message = format!("{:.500}", error.to_string());
+        Self::new(
+            if message.starts_with("missing field") {
+                "MissingParameter"
+            } else {
+                "InvalidParameterValue"
+            },
+            message,
+        )
+    }
+}

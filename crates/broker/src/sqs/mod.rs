@@ -1,0 +1,246 @@
+//! The front end for Amazon SQS clients: AWS's JSON 1.0 protocol over HTTP/1.1. `docs/sqs.md` lists
+//! its differences from SQS.
+//!
+//! This module reads a request, authenticates its client and passes it to the handler of its action.
+//! `queues`, `messages` and `move_tasks` have the handlers, `attributes` maps a queue's attributes to
+//! its settings, and `record` maps a message to a record.
+//!
+//! A message's visibility timeout is a lease without a connection, and its receipt handle names that
+//! lease.
+
+mod attributes;
+mod failure;
+mod messages;
+mod move_tasks;
+mod queues;
+mod record;
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::server::conn::http1;
+use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use serde_json::{Value, json};
+use tidelog_auth::Credentials;
+use tidelog_core::queues::{Access, QualifiedName, QueueHandle, Queues};
+use tidelog_core::{Authenticator, Core, Endpoint, Reservation, exhausted, limits};
+use tokio::time::timeout;
+use tracing::debug;
+
+use self::failure::Failure;
+pub(crate) use self::move_tasks::MoveTasks;
+use crate::listener::Accepted;
+
+/// The account and the region in queue URLs and ARNs. Clients expect both, but Tidelog has neither.
+const ACCOUNT: &str = "000000000000";
+const REGION: &str = "us-east-1";
+
+/// The largest request. JSON can take six bytes for one byte of a message.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
+
+/// How long a connection may wait for its next request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// What a handler knows about a request apart from its body.
+struct Context {
+    core: Arc<Core>,
+    queues: Queues,
+    move_tasks: MoveTasks,
+    /// The scheme and the authority by which the client has reached the broker.
+    origin: String,
+}
+
+/// The state of one connection.
+struct Connection {
+    core: Arc<Core>,
+    authenticator: Authenticator,
+    move_tasks: MoveTasks,
+    scheme: &'static str,
+}
+
+/// Serves a connection until the client or the broker ends it.
+pub(crate) async fn serve(core: Arc<Core>, move_tasks: MoveTasks, accepted: Accepted) {
+    let authenticator = Authenticator::new(Arc::clone(&core), Endpoint::Sqs, accepted.transport());
+    let scheme = if accepted.tls.is_some() { "https" } else { "http" };
+    let Accepted { io, permit: _permit, .. } = accepted;
+    let state = &Connection { core, authenticator, move_tasks, scheme };
+    let service =
+        hyper::service::service_fn(|request| state.respond(request).map(Ok::<_, Infallible>));
+    let mut connection = pin!(
+        http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIMEOUT)
+            .serve_connection(TokioIo::new(io), service)
+    );
+    let ended = tokio::select! {
+        biased;
+        ended = &mut connection => ended,
+        () = state.core.stopped() => {
+            connection.as_mut().graceful_shutdown();
+            tokio::select! {
+                biased;
+                ended = connection => ended,
+                () = state.core.closed() => Ok(()),
+            }
+        }
+    };
+    if let Err(err) = ended {
+        debug!(%err, "an SQS connection failed");
+    }
+}
+
+impl Connection {
+    async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
+        let response = Response::builder().header(CONTENT_TYPE, "application/x-amz-json-1.0");
+        let (response, body) = match self.call(request).await {
+            Ok(body) => (response.status(StatusCode::OK), body),
+            Err(failure) => {
+                let body = json!({"__type": format!("com.amazonaws.sqs#{}", failure.kind), "message": failure.message});
+                (
+                    response
+                        .status(failure.status)
+                        .header("x-amzn-query-error", failure.query_error()),
+                    body,
+                )
+            }
+        };
+        response.body(body.to_string().into()).expect("the headers are constants")
+    }
+
+    async fn call(&self, request: Request<Incoming>) -> Result<Value, Failure> {
+        let (head, body) = request.into_parts();
+        let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
+        let action = text("x-amz-target").and_then(|target| target.strip_prefix("AmazonSQS."));
+        let Some(action) = action.filter(|_| head.method == Method::POST) else {
+            return Err(Failure::unsupported(
+                "the XML query protocol: use an SDK that speaks AWS JSON 1.0",
+            ));
+        };
+        let session = self
+            .authenticator
+            .login(credentials(&head.headers), text("user-agent").unwrap_or_default())
+            .await?;
+        let _call = self.core.admit_call()?;
+        let too_slow = |_| Failure::invalid("timed out waiting for the request body");
+        let (body, _memory) =
+            timeout(limits::MESSAGE_TIMEOUT, self.read(body)).await.map_err(too_slow)??;
+        let cx = Context {
+            core: Arc::clone(&self.core),
+            queues: session.queues(),
+            move_tasks: self.move_tasks.clone(),
+            origin: format!("{}://{}", self.scheme, text(HOST.as_str()).unwrap_or("localhost")),
+        };
+        dispatch(&cx, action, &body)?.await
+    }
+
+    async fn read(&self, mut body: Incoming) -> Result<(Vec<u8>, Reservation), Failure> {
+        let (mut bytes, mut memory) = (Vec::new(), self.core.receive_budget().empty());
+        while let Some(frame) = body.frame().await {
+            let data = frame
+                .map_err(|err| Failure::invalid(err.to_string()))?
+                .into_data()
+                .unwrap_or_default();
+            if bytes.len() + data.len() > REQUEST_BYTES_MAX {
+                let failure = Failure::invalid(format!(
+                    "the request has more than {REQUEST_BYTES_MAX} bytes"
+                ));
+                return Err(Failure { status: StatusCode::PAYLOAD_TOO_LARGE, ..failure });
+            } else if !memory.grow(data.len()) {
+                return Err(exhausted("too many bytes in requests (limits.receive_bytes)").into());
+            }
+            bytes.extend_from_slice(&data);
+        }
+        Ok((bytes, memory))
+    }
+}
+
+/// The session token is an API token or a JWT. The request's signature is not checked: that would
+/// need the secret itself, and the cluster stores only hashes.
+fn credentials(headers: &HeaderMap) -> Option<Result<Credentials, tidelog_auth::Rejected>> {
+    let token = headers.get("x-amz-security-token")?;
+    Some(Credentials::from_header(&[b"Bearer ", token.as_bytes()].concat()))
+}
+
+fn dispatch<'a>(
+    cx: &'a Context,
+    action: &str,
+    body: &[u8],
+) -> Result<BoxFuture<'a, Result<Value, Failure>>, Failure> {
+    macro_rules! handlers {
+        ($($action:literal => $handler:path,)*) => {
+            match action {
+                $($action => Ok($handler(cx, serde_json::from_slice(body)?).boxed()),)*
+                "AddPermission" | "RemovePermission" => Err(Failure::unsupported(&format!("{action}: use ACLs"))),
+                _ => Err(Failure::new("InvalidAction", format!("unknown action {action:.100}"))),
+            }
+        };
+    }
+    handlers! {
+        "CreateQueue" => queues::create,
+        "GetQueueUrl" => queues::get_url,
+        "ListQueues" => queues::list,
+        "ListDeadLetterSourceQueues" => queues::list_sources,
+        "DeleteQueue" => queues::delete,
+        "PurgeQueue" => queues::purge,
+        "GetQueueAttributes" => queues::get_attributes,
+        "SetQueueAttributes" => queues::set_attributes,
+        "ListQueueTags" => queues::list_tags,
+        "TagQueue" => queues::tag,
+        "UntagQueue" => queues::untag,
+        "SendMessage" => messages::send,
+        "SendMessageBatch" => messages::send_batch,
+        "ReceiveMessage" => messages::receive,
+        "DeleteMessage" => messages::delete,
+        "DeleteMessageBatch" => messages::delete_batch,
+        "ChangeMessageVisibility" => messages::change_visibility,
+        "ChangeMessageVisibilityBatch" => messages::change_visibility_batch,
+        "StartMessageMoveTask" => move_tasks::start,
+        "ListMessageMoveTasks" => move_tasks::list,
+        "CancelMessageMoveTask" => move_tasks::cancel,
+    }
+}
+
+impl Context {
+    /// Opens the queue that a URL or a name stands for.
+    async fn open(&self, url: &str, access: Access) -> Result<QueueHandle, Failure> {
+        let name = url.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        Ok(self.queues.open(&QualifiedName::new("", &format!("{name:.256}")), access).await?)
+    }
+
+    fn url(&self, queue: &QueueHandle) -> String {
+        format!("{}/{ACCOUNT}/{}", self.origin, queue.queue().name.name)
+    }
+}
+
+fn arn(name: &str) -> String {
+    format!("arn:aws:sqs:{REGION}:{ACCOUNT}:{name}")
+}
+
+/// The queue's name in an ARN of any region and account.
+fn name_in_arn(arn: &str) -> Result<&str, Failure> {
+    match arn.splitn(7, ':').collect::<Vec<_>>()[..] {
+        ["arn", _, "sqs", _, _, name] if !name.contains('/') => Ok(name),
+        _ => {
+            Err(Failure::invalid(format!("{:?} is not the ARN of a queue", format!("{arn:.200}"))))
+        }
+    }
+}
+
+/// Checks a number of a request, if it is there.
+fn within(what: &str, value: Option<i64>, min: u64, max: u64) -> Result<Option<u64>, Failure> {
+    let check = |value: i64| {
+        let valid = u64::try_from(value).ok().filter(|value| (min..=max).contains(value));
+        valid.ok_or_else(|| {
+            Failure::invalid(format!("{what} is {value}, but must be from {min} to {max}"))
+        })
+    };
+    value.map(check).transpose()
+}
