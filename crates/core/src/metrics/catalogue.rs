@@ -63,11 +63,11 @@ families! {
         FETCHED_BYTES: Gauge "tidelog_fetched_bytes" [], "Bytes read for consumers but not sent yet. Limited by limits.fetch_bytes.";
     }
     "Queues" {
-        QUEUE_READY: Gauge "tidelog_queue_ready_records" ["namespace", "queue", "partition"], "Records that wait for a worker. The partition's leader reports this and the next four metrics.";
-        QUEUE_LEASED: Gauge "tidelog_queue_leased_records" ["namespace", "queue", "partition"], "Records that a worker has.";
-        QUEUE_DELAYED: Gauge "tidelog_queue_delayed_records" ["namespace", "queue", "partition"], "Records that wait for their due time or a retry.";
-        QUEUE_DYING: Gauge "tidelog_queue_dying_records" ["namespace", "queue", "partition"], "Records whose dead letter is not written yet.";
-        QUEUE_OLDEST_SECONDS: Gauge "tidelog_queue_oldest_record_seconds" ["namespace", "queue", "partition"], "Age of the oldest unfinished record, by its timestamp. 0 if there is none.";
+        QUEUE_READY: Gauge "tidelog_queue_ready_records" ["queue_namespace", "queue", "partition"], "Records that wait for a worker. The partition's leader reports this and the next four metrics.";
+        QUEUE_LEASED: Gauge "tidelog_queue_leased_records" ["queue_namespace", "queue", "partition"], "Records that a worker has.";
+        QUEUE_DELAYED: Gauge "tidelog_queue_delayed_records" ["queue_namespace", "queue", "partition"], "Records that wait for their due time or a retry.";
+        QUEUE_DYING: Gauge "tidelog_queue_dying_records" ["queue_namespace", "queue", "partition"], "Records whose dead letter is not written yet.";
+        QUEUE_OLDEST_SECONDS: Gauge "tidelog_queue_oldest_record_seconds" ["queue_namespace", "queue", "partition"], "Age of the oldest unfinished record, by its timestamp. 0 if there is none.";
         QUEUE_DELIVERED: Counter "tidelog_queue_delivered_records_total" [], "Records that this broker has leased to workers, including redeliveries.";
         QUEUE_ACKED: Counter "tidelog_queue_acked_records_total" [], "Records that workers have acked on this broker's partitions.";
         QUEUE_DEAD_LETTERED: Counter "tidelog_queue_dead_lettered_records_total" [], "Dead letters that this broker has written.";

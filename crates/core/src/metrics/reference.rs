@@ -52,6 +52,8 @@ fn names_follow_the_conventions_of_prometheus() {
             "topic",
             "partition",
             "group",
+            "queue",
+            "queue_namespace",
             "listener",
             "version",
             "commit",

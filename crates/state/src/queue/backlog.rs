@@ -272,13 +272,14 @@ impl Backlog {
 
     /// Finishes all records below `end` that are ready or delayed, and returns their number.
     pub fn purge(&mut self, end: Offset) -> u64 {
-        let Counts { available, waiting, .. } = self.counts();
-        let purged = (available + waiting) as u64 + end.0.saturating_sub(self.table.cursor.0);
-        let mut kept = std::mem::take(&mut self.table.entries);
-        kept.retain(|_, it| !matches!(it.state, EntryState::Available | EntryState::Waiting(_)));
-        self.seek(end.max(self.table.cursor));
-        kept.into_iter().for_each(|(offset, entry)| self.set(offset, Some(entry)));
-        purged
+        let is_idle =
+            |it: &Entry| matches!(it.state, EntryState::Available | EntryState::Waiting(_));
+        let idle = self.table.entries.range(..end).filter(|(_, entry)| is_idle(entry));
+        let purged: Vec<_> = idle.map(|(offset, _)| *offset).collect();
+        let unread = end.0.saturating_sub(self.table.cursor.0);
+        purged.iter().for_each(|offset| self.set(*offset, None));
+        self.skip_to(end);
+        purged.len() as u64 + unread
     }
 
     /// Makes exactly the records from `offset` on unfinished, and ends all leases.

@@ -84,6 +84,14 @@ pub struct PartitionLayout {
 }
 
 impl Session {
+    /// Returns the cluster's id, which needs no permission.
+    ///
+    /// # Errors
+    /// If this broker has no metadata yet.
+    pub fn cluster_id(&self) -> Result<String, Error> {
+        Ok(self.core.cluster()?.id.clone())
+    }
+
     /// Lists the brokers. As in Kafka, this needs no permission.
     ///
     /// # Errors

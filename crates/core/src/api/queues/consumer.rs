@@ -88,7 +88,8 @@ impl QueueHandle {
             let core = &self.target.core;
             let _counted =
                 core.queues.consumers.admit(limits::QUEUE_CONSUMERS_MAX, "queue consumers")?;
-            let id = (core.env.node.entropy)().max(1);
+            // Ids sort by age, so that a new leader restores the order of the consumers.
+            let id = (core.now().0.cast_unsigned() << 20 | (core.env.node.entropy)() >> 44).max(1);
             let running = Running { handle: self.clone(), id, holder, options, events, _counted };
             running.announce(running.attachment()).await?;
             let (cancel, cancelled) = oneshot::channel();

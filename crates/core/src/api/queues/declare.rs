@@ -1,6 +1,6 @@
 //! Creates queues, and changes their settings.
 
-use tidelog_state::metadata::{Machine, NewQueueTopic, QueueChange};
+use tidelog_state::metadata::{NewQueueTopic, QueueChange};
 use tidelog_state::queue::NAME_BYTES_MAX;
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, GroupName, TopicId};
@@ -112,13 +112,17 @@ impl Queues {
         if machine.queues().named(&new.name).is_some() {
             return Ok(());
         }
-        self.check_settings(&machine, &new.name, &new.topic, &new.settings)?;
+        self.check_settings(&new.name, &new.topic, &new.settings)?;
         let (topic, new_topic) = match machine.topic_by_name(&new.topic) {
             Some(_) => {
                 self.authorize(Access::Work, &new.topic, new.group.as_str(), false)?;
                 (cluster.find(&new.topic, 0, "")?.topic, None)
             }
             None => {
+                // The permissions on a topic say nothing about a queue of another name.
+                if new.topic != topic_name(&new.name) {
+                    self.session.authorize(Operation::Read, Resource::Group(new.group.as_str()))?;
+                }
                 let id = TopicId(self.session.core.env.random_uuid().as_u128());
                 (id, Some(self.new_topic(cluster, id, new).await?))
             }
@@ -165,18 +169,12 @@ impl Queues {
     /// queue and to write to the target.
     fn check_settings(
         &self,
-        machine: &Machine,
         name: &QualifiedName,
         topic: &str,
         settings: &QueueSettings,
     ) -> Result<(), Error> {
         settings.check().map_err(|message| Error::new(ErrorCode::InvalidConfig, message))?;
-        let topic_of = |queue: &str| {
-            let name = name.sibling(queue);
-            let existing =
-                machine.queues().named(&name).and_then(|queue| machine.topic(queue.topic));
-            existing.map_or_else(|| topic_name(&name), |topic| topic.name.to_string())
-        };
+        let topic_of = |queue: &str| topic_name(&name.sibling(queue));
         let target = match &settings.dead_letter {
             DeadLetterTarget::Queue(queue) if **queue == *name.name => {
                 return Err(Error::new(
@@ -211,12 +209,7 @@ impl QueueHandle {
             if checked.dead_letter == queue.settings.dead_letter {
                 checked.dead_letter = DeadLetterTarget::Discard;
             }
-            self.queues.check_settings(
-                &self.target.cluster.machine(),
-                &queue.name,
-                self.topic(),
-                &checked,
-            )?;
+            self.queues.check_settings(&queue.name, self.topic(), &checked)?;
             let audit = Change::new("ConfigureQueue", "Queue", &queue.name, "");
             self.queues.change(QueueChange::Configure(queue.id, Box::new(settings)), audit).await
         })

@@ -62,6 +62,9 @@ pub(in crate::api) async fn list(
     request: v1::ListQueuesRequest,
 ) -> Result<v1::ListQueuesResponse, Error> {
     let after = name_of(request.after);
+    if !after.name.is_empty() {
+        super::declare::check_name("last queue's", &after)?;
+    }
     let first = after.sibling(&format!("{}\0", after.name));
     let queues = session.queues().list(&first, &|_| true, LIST_QUEUES_MAX).await?;
     Ok(v1::ListQueuesResponse { queues: queues.iter().map(summary).collect() })

@@ -18,12 +18,17 @@ use crate::{Error, limits};
 /// The longest time until an unused queue is looked at again.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
+/// The time within which a connected consumer attaches to a new leader.
+const RETURN_TIME: Duration = limits::HELD_RENEWAL.saturating_add(Duration::from_secs(1));
+
 #[derive(Debug)]
 pub(super) struct Consumers {
     /// In the order in which they attached.
     attached: Vec<Attached>,
     /// From when on `attached` is complete.
     complete_at: Instant,
+    /// Until when the consumers of the previous leader are expected to return.
+    returning_until: Option<Instant>,
     used_at: Instant,
     /// When to look at the queue again, if it is unused but not deleted yet.
     check_at: Option<Instant>,
@@ -45,6 +50,7 @@ impl Consumers {
         Self {
             attached: Vec::new(),
             complete_at,
+            returning_until: (!is_new_queue).then(|| now + RETURN_TIME),
             used_at: now,
             check_at: None,
             deleting_until: None,
@@ -73,7 +79,12 @@ impl Consumers {
                 format!("queue {} is in exclusive use, or has other consumers", queue.name);
             return Err(Error::new(ErrorCode::QueueLocked, message));
         } else {
-            self.attached.push(Attached { id, is_exclusive, until });
+            // Only returning consumers are sorted, so that a slow clock cannot displace the active one.
+            let index = match self.returning_until {
+                Some(_) => self.attached.partition_point(|known| known.id < id),
+                None => self.attached.len(),
+            };
+            self.attached.insert(index, Attached { id, is_exclusive, until });
         }
         Ok(())
     }
@@ -85,12 +96,14 @@ impl Consumers {
     /// Removes the consumers whose broker has stopped vouching for them.
     pub(super) fn expire(&mut self) {
         let now = Instant::now();
+        self.returning_until.take_if(|time| *time <= now);
         self.remove(|consumer| consumer.until <= now);
     }
 
     /// Whether a worker may lease. `id` is 0 for a worker that is not attached.
     pub(super) fn may_receive(&self, id: u64, queue: &Queue) -> bool {
         match self.attached.first() {
+            _ if queue.settings.single_active_consumer && self.returning_until.is_some() => false,
             Some(first) if first.is_exclusive || queue.settings.single_active_consumer => {
                 first.id == id
             }
@@ -99,7 +112,12 @@ impl Consumers {
     }
 
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.attached.iter().map(|consumer| consumer.until).chain(self.check_at).min()
+        self.attached
+            .iter()
+            .map(|consumer| consumer.until)
+            .chain(self.check_at)
+            .chain(self.returning_until)
+            .min()
     }
 
     /// Deletes an auto-delete queue that has lost its last consumer, or a queue that has been unused

@@ -3,6 +3,7 @@
 //! A new leader writes the dead letters again. Each has an id that is derived from its record's
 //! death, so a target with a deduplication window stores it once.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,13 +15,13 @@ use tracing::warn;
 
 use super::Context;
 use super::active::ActiveQueue;
-use crate::Error;
 use crate::queues::headers::HISTORY;
 use crate::queues::relay::publisher::publish;
 use crate::queues::{
     DeadLetterTarget, Death, EXCHANGE, Queue, QueueId, ROUTING_KEY, deaths, number_header,
-    set_header, text_header,
+    set_header, text_header, topic_name,
 };
+use crate::{Error, invalid};
 
 /// The most records and bytes that are being dead-lettered at once, per queue.
 const LETTERS_MAX: usize = 256;
@@ -38,18 +39,26 @@ pub(super) struct DeadLetters {
     pub(super) retry_at: Option<Instant>,
     /// Why the last attempt failed. Empty if it did not.
     pub(super) error: String,
+    copies: Copies,
+    /// Where the next attempt starts, so that a letter that keeps failing does not block the others.
+    next: Offset,
 }
+
+/// The targets that already have a record's dead letter, while another target refuses it.
+type Copies = BTreeSet<(Offset, QueueId)>;
 
 /// Dead letters that are ready to be written.
 pub(super) struct Letters {
     queue: Arc<Queue>,
     letters: Vec<(Offset, Entry, Record)>,
+    copies: Copies,
 }
 
 /// The result of [`Letters::write`].
 pub(super) struct Written {
     pub(super) queue: QueueId,
     done: Vec<(Offset, Entry)>,
+    copies: Copies,
     error: Option<Error>,
 }
 
@@ -62,7 +71,10 @@ impl ActiveQueue {
             return None;
         }
         let (mut letters, mut bytes) = (Vec::new(), 0);
-        for offset in Vec::from_iter(self.backlog.dying().take(LETTERS_MAX)) {
+        let later = self.backlog.dying().filter(|offset| *offset >= state.next);
+        let earlier = self.backlog.dying().take_while(|offset| *offset < state.next);
+        for offset in Vec::from_iter(later.chain(earlier).take(LETTERS_MAX)) {
+            state.next = offset.plus(1);
             match self.records.get(cx, offset).await {
                 Ok(Some(record)) => {
                     bytes += record.encoded.len();
@@ -86,7 +98,12 @@ impl ActiveQueue {
         if self.backlog.counts().dying == 0 {
             state.error.clear();
         }
-        state.is_writing.then(|| Letters { queue: Arc::clone(self.backlog.queue()), letters })
+        let queue = Arc::clone(self.backlog.queue());
+        state.is_writing.then(|| Letters {
+            queue,
+            letters,
+            copies: std::mem::take(&mut state.copies),
+        })
     }
 
     pub(super) fn finish_dead_letters(&mut self, cx: &Context, written: &Written) {
@@ -102,20 +119,32 @@ impl ActiveQueue {
             warn!(queue = %self.backlog.queue().name, err = error, "cannot write dead letters, retrying");
         }
         let retry_at = written.error.as_ref().map(|_| Instant::now() + RETRY_DELAY);
-        self.dead_letters = DeadLetters { is_writing: false, retry_at, error };
+        let entries = &self.backlog.table().entries;
+        let is_dying = |offset| {
+            matches!(entries.get(offset), Some(Entry { state: EntryState::Dying { .. }, .. }))
+        };
+        let copies =
+            written.copies.iter().filter(|(offset, _)| is_dying(offset)).copied().collect();
+        let next = if written.error.is_some() { self.dead_letters.next } else { Offset::ZERO };
+        self.dead_letters = DeadLetters { is_writing: false, retry_at, error, copies, next };
     }
 }
 
 impl Letters {
-    pub(super) async fn write(self, cx: Context) -> Written {
+    pub(super) async fn write(mut self, cx: Context) -> Written {
         let (mut done, mut error, mut pending) = (Vec::new(), None, Vec::new());
         for (offset, entry, record) in self.letters {
             let letter = dead_letter(&cx, &self.queue, offset, &entry, record);
             match targets(&cx, &self.queue, &letter) {
                 Ok(targets) => {
                     let mut sends = Vec::new();
-                    for target in targets {
-                        sends.push(publish(&cx.core, &cx.cluster, &target, letter.clone()).await);
+                    for target in
+                        targets.iter().filter(|it| !self.copies.contains(&(offset, it.id)))
+                    {
+                        sends.push((
+                            target.id,
+                            publish(&cx.core, &cx.cluster, target, letter.clone()).await,
+                        ));
                     }
                     pending.push((offset, entry, sends));
                 }
@@ -123,12 +152,18 @@ impl Letters {
             }
         }
         for (offset, entry, sends) in pending {
-            match futures_util::future::try_join_all(sends).await {
-                Ok(_) => done.push((offset, entry)),
-                Err(failed) => error = Some(failed),
+            let mut is_done = true;
+            for (target, send) in sends {
+                match send.await {
+                    Ok(_) => drop(self.copies.insert((offset, target))),
+                    Err(failed) => (error, is_done) = (Some(failed), false),
+                }
+            }
+            if is_done {
+                done.push((offset, entry));
             }
         }
-        Written { queue: self.queue.id, done, error }
+        Written { queue: self.queue.id, done, copies: self.copies, error }
     }
 }
 
@@ -140,23 +175,37 @@ fn targets(cx: &Context, from: &Queue, letter: &Record) -> Result<Vec<Arc<Queue>
         Error::new(ErrorCode::ResourceNotFound, message)
     };
     let tables = machine.queues();
-    match &from.settings.dead_letter {
+    // The permission to write to a queue was checked by its name, but a queue of that name can later
+    // be created on any topic that its creator may read.
+    let check_topic = |queue: &Arc<Queue>| {
+        let topic = machine.topic(queue.topic).map(|it| it.name.as_str());
+        let foreign = || {
+            invalid(format!(
+                "the dead-letter queue {} must be on the topic of the same name",
+                queue.name
+            ))
+        };
+        (topic == Some(&topic_name(&queue.name))).then(|| Arc::clone(queue)).ok_or_else(foreign)
+    };
+    let mut targets = match &from.settings.dead_letter {
         DeadLetterTarget::Queue(name) => {
-            let target =
-                tables.named(&from.name.sibling(name)).ok_or_else(|| missing("queue", name))?;
-            Ok(vec![Arc::clone(target)])
+            let target = tables.named(&from.name.sibling(name));
+            vec![check_topic(target.ok_or_else(|| missing("queue", name))?)?]
         }
         DeadLetterTarget::Exchange(name, _) => {
             let exchange = from.name.sibling(name);
-            if !name.is_empty() && tables.exchange(&exchange).is_none() {
-                return Err(missing("exchange", name));
-            }
-            let history = deaths(letter);
             let routed = crate::api::queues::route(tables, &exchange, letter);
-            Ok(routed.into_iter().filter(|target| !is_cycle(&history, target)).collect())
+            match tables.exchange(&exchange) {
+                _ if name.is_empty() => routed.iter().map(check_topic).collect::<Result<_, _>>()?,
+                Some(_) => routed,
+                None => return Err(missing("exchange", name)),
+            }
         }
-        _ => Ok(Vec::new()),
-    }
+        _ => Vec::new(),
+    };
+    let history = deaths(letter);
+    targets.retain(|target| !is_cycle(&history, target));
+    Ok(targets)
 }
 
 /// Whether a record would return to a queue without any worker having rejected it since. It would

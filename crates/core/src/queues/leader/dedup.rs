@@ -26,6 +26,9 @@ use crate::{Core, Error, Reservation, invalid, limits};
 /// The memory that an id takes in addition to its bytes.
 const ID_OVERHEAD_BYTES: usize = 128;
 
+/// How far one batch can take a gate past the broker's limit.
+const OVERSHOOT_BYTES_MAX: usize = 1 << 20;
+
 /// How long an unused gate keeps its ids. Its successor reads them from the log again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -102,6 +105,11 @@ impl Gate {
         for encoded in records {
             let record = Record::decode(encoded).map_err(|err| invalid(err.to_string()))?;
             let id = header(&record, queue::ID).cloned().unwrap_or_default();
+            if id.is_empty() {
+                places.push(Err(new.len() as u64));
+                new.push(Record { time_ms: Some(now.0), ..record });
+                continue;
+            }
             places.push(self.offsets.get(&*id).copied().ok_or_else(|| {
                 *new_ids.entry(id).or_insert_with(|| {
                     // A later leader finds the start of the window by the timestamps.
@@ -120,9 +128,7 @@ impl Gate {
 
     async fn write(&mut self, cx: &Context, records: &[Record]) -> Result<u64, Error> {
         if cx.core.queues.dedup_memory.is_exhausted() {
-            let message = "the deduplication windows on this broker are full: send more slowly, or \
-                           shorten the windows";
-            return Err(Error::new(ErrorCode::QueueFull, message));
+            return Err(windows_full());
         }
         let (batch, group) =
             (encode_batch(records.iter(), None, cx.core.now())?, cx.partition.group());
@@ -150,6 +156,11 @@ impl Gate {
         };
         let mut records = Records::new(false);
         while next < end {
+            // Producers that bypass the gate can write any number of ids.
+            self.forget_before(start);
+            if self.memory.bytes() > limits::DEDUP_BYTES_MAX + OVERSHOOT_BYTES_MAX {
+                return Err(windows_full());
+            }
             next = match records.next(cx, next).await? {
                 Next::Record(record) => {
                     if let Some(id) = header(&record.decode(), queue::ID) {
@@ -165,7 +176,6 @@ impl Gate {
                 Next::End => return Err(interrupted()),
             };
             self.next = Some(next);
-            self.forget_before(start);
             tokio::task::consume_budget().await;
         }
         self.next = Some(next);
@@ -189,4 +199,9 @@ impl Gate {
             self.by_age.pop_front();
         }
     }
+}
+
+fn windows_full() -> Error {
+    let message = "the deduplication windows on this broker are full: send more slowly, or shorten the windows";
+    Error::new(ErrorCode::QueueFull, message)
 }

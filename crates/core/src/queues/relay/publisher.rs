@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use super::{ATTEMPT_TIMEOUT, Target, malformed};
 use crate::api::produce::{append, invalid_batch};
 use crate::cluster::Cluster;
-use crate::queues::{Overflow, Queue, deleted, header, number_header, set_header};
+use crate::queues::{Overflow, Queue, Start, deleted, header, number_header, set_header};
 use crate::{Core, Error, invalid, limits};
 
 /// The size at which a batch is full, unless the topic allows less.
@@ -51,6 +51,9 @@ pub(crate) struct Outgoing {
 struct Publisher {
     target: Target,
     next: Option<Sequence>,
+    /// Whether the leader has fixed where the queue starts. A record that is written earlier would be
+    /// below the start.
+    is_started: bool,
 }
 
 /// Queues a record behind the earlier ones of its partition. Waits while too many are queued.
@@ -63,7 +66,9 @@ pub(crate) async fn publish(
     if let Err(error) = check(&record, core.now()) {
         return ready(Err(error)).boxed();
     }
-    if queue.settings.dedup_window_ms.is_some() && header(&record, queue::ID).is_none() {
+    if queue.settings.dedup_window_ms.is_some()
+        && header(&record, queue::ID).is_none_or(Bytes::is_empty)
+    {
         // The id makes this broker's own retries safe.
         set_header(&mut record, queue::ID, core.env.random_uuid().simple().to_string());
     }
@@ -118,7 +123,8 @@ fn check(record: &Record, now: Timestamp) -> Result<(), Error> {
 
 async fn run(target: Target, mut records: mpsc::Receiver<Outgoing>) {
     let (core, key) = (Arc::clone(&target.core), (target.queue.id, target.group()));
-    let mut publisher = Publisher { target, next: None };
+    let is_started = target.queue.owns_topic || target.queue.start != Start::Latest;
+    let mut publisher = Publisher { target, next: None, is_started };
     let serve = async {
         let mut waiting = Vec::new();
         loop {
@@ -169,11 +175,11 @@ impl Publisher {
 
     /// Refuses the records that would make the queue too long, or delay too many records. Several
     /// brokers can pass the check at once, so the limits are approximate.
-    async fn within_limits(&self, waiting: Vec<Outgoing>) -> Vec<Outgoing> {
+    async fn within_limits(&mut self, waiting: Vec<Outgoing>) -> Vec<Outgoing> {
         let Queue { name, settings, .. } = &*self.target.queue;
         let length_max = settings.length_max.filter(|_| settings.overflow == Overflow::Reject);
         let is_delayed = |it: &Outgoing| header(&it.record, queue::DELIVER_AT).is_some();
-        if length_max.is_none() && !waiting.iter().any(is_delayed) {
+        if self.is_started && length_max.is_none() && !waiting.iter().any(is_delayed) {
             return waiting;
         }
         let mut progress = match self.target.inspect(InspectOperation::default()).await {
@@ -183,6 +189,7 @@ impl Publisher {
                 return Vec::new();
             }
         };
+        self.is_started = true;
         let mut accepted = Vec::new();
         for outgoing in waiting {
             let (count, max, what) = match is_delayed(&outgoing) {
