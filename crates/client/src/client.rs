@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, ClusterConfig};
+use crate::queue::{self, Queue, QueueSummary};
 use crate::settings::{FOREVER, invalid, millis};
 #[cfg(feature = "tls")]
 use crate::tls::{Tls, TlsSettings};
@@ -110,6 +111,20 @@ impl Client {
     /// Returns a builder for a reader, which reads without a consumer group.
     pub fn reader(&self) -> ReaderBuilder {
         ReaderBuilder::new(Arc::clone(&self.cluster))
+    }
+
+    /// Returns a handle on a queue, which need not exist yet. See the [`queue`] module.
+    #[must_use]
+    pub fn queue(&self, name: impl Into<String>) -> Queue {
+        Queue::new(Arc::clone(&self.cluster), name.into())
+    }
+
+    /// Lists the queues that the client may describe, sorted by namespace and name.
+    ///
+    /// # Errors
+    /// If no broker responds in time.
+    pub async fn list_queues(&self) -> Result<Vec<QueueSummary>, Error> {
+        queue::list(&self.cluster).await
     }
 
     /// Returns the admin client.

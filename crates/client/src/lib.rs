@@ -8,6 +8,7 @@
 //! - [`Consumer`] reads as a member of a consumer group, and commits offsets.
 //! - [`Runner`] wraps a consumer. It calls your handler for each record, retries failures, and
 //!   sends records that keep failing to a dead-letter topic.
+//! - [`Queue`](queue::Queue) shares a topic's records among workers, with an ack per record.
 //! - [`Reader`] reads partitions from a given position without a group, like Kafka's `assign()`.
 //! - [`Admin`] manages topics, groups and brokers, like Kafka's `AdminClient`.
 //! - [`Security`] manages users, API tokens, ACLs and quotas.
@@ -117,6 +118,7 @@ mod error;
 mod fetch;
 mod group;
 mod producer;
+pub mod queue;
 mod reader;
 mod runner;
 pub mod security;

@@ -16,15 +16,15 @@ use crate::admin::{NewTopic, TopicDescription};
 use crate::{Admin, Client, Error, ProduceError, ProduceFailure, Producer, ReadRecord, Record};
 
 /// The dead-letter header with the record's original topic.
-pub const DEAD_LETTER_TOPIC: &str = "dlq.original.topic";
+pub const DEAD_LETTER_TOPIC: &str = tidelog_types::queue::DEAD_LETTER_TOPIC;
 /// The dead-letter header with the record's original partition, in decimal.
-pub const DEAD_LETTER_PARTITION: &str = "dlq.original.partition";
+pub const DEAD_LETTER_PARTITION: &str = tidelog_types::queue::DEAD_LETTER_PARTITION;
 /// The dead-letter header with the record's original offset, in decimal.
-pub const DEAD_LETTER_OFFSET: &str = "dlq.original.offset";
+pub const DEAD_LETTER_OFFSET: &str = tidelog_types::queue::DEAD_LETTER_OFFSET;
 /// The dead-letter header with the handler's last error, truncated to 1,000 bytes.
-pub const DEAD_LETTER_ERROR: &str = "dlq.error";
+pub const DEAD_LETTER_ERROR: &str = tidelog_types::queue::DEAD_LETTER_ERROR;
 /// The dead-letter header with the number of failed attempts, in decimal.
-pub const DEAD_LETTER_ATTEMPTS: &str = "dlq.attempts";
+pub const DEAD_LETTER_ATTEMPTS: &str = tidelog_types::queue::DEAD_LETTER_ATTEMPTS;
 /// The dead-letter header with the time of the first failure, in milliseconds since the Unix epoch.
 pub const DEAD_LETTER_FIRST_FAILURE: &str = "dlq.first.failure.ms";
 

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod otlp;
+mod queues;
 mod security;
 mod traces;
 mod transactions;

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-async fn connect(cluster: &Cluster) -> Client {
+pub(crate) async fn connect(cluster: &Cluster) -> Client {
     Client::builder(cluster.bootstrap()).connect().await.unwrap()
 }
 
@@ -74,11 +74,11 @@ async fn read_with(client: &Client, topic: &str, isolation: Isolation) -> Vec<St
     values
 }
 
-async fn read(client: &Client, topic: &str) -> Vec<String> {
+pub(crate) async fn read(client: &Client, topic: &str) -> Vec<String> {
     read_with(client, topic, Isolation::ReadCommitted).await
 }
 
-async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let poll = async {
         while !holds().await {
             sleep(Duration::from_millis(50)).await;

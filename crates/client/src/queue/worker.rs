@@ -1,0 +1,231 @@
+//! Runs a handler for the records of a queue.
+//!
+//! The worker has at most one Receive, one Settle and one renewal in flight. Results that arrive
+//! meanwhile share the next request, so batches grow with the load.
+
+use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tidelog_types::queue::RECORDS_PER_CALL_MAX;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
+use tracing::warn;
+
+use super::{Action, Job, Outcome, Queue, Receipt};
+use crate::{Error, Handler, HandlerError, HandlerErrorKind};
+
+/// How long a Receive waits for a record. A stopping worker waits for it to return, because the
+/// records of an abandoned call would stay leased.
+const RECEIVE_WAIT: Duration = Duration::from_secs(1);
+
+/// How long the worker takes no records after a request failed or a dependency was unavailable.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Calls a handler for each record of a queue, and renews the leases while it runs.
+///
+/// | The handler returns | The record is |
+/// |---|---|
+/// | `Ok` | acked |
+/// | [`HandlerError::transient`] | delivered again after the backoff, up to the delivery limit |
+/// | [`HandlerError::unavailable`] | delivered again without counting a failure, and the worker pauses |
+/// | [`HandlerError::poison`], or it panics | dead-lettered |
+#[derive(Debug)]
+#[must_use]
+pub struct Worker<H> {
+    queue: Queue,
+    handler: Arc<H>,
+    concurrency: usize,
+}
+
+/// What a worker did with its records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkerStats {
+    /// Acked records.
+    pub acked: u64,
+    /// Records that were handed back for another delivery.
+    pub retried: u64,
+    /// Records that the handler rejected.
+    pub rejected: u64,
+    /// Records whose lease ended before the handler's result reached the queue.
+    pub lost: u64,
+}
+
+impl<H: Handler> Worker<H> {
+    pub(super) fn new(queue: Queue, handler: H) -> Self {
+        Self { queue, handler: Arc::new(handler), concurrency: 1 }
+    }
+
+    /// Sets how many records the worker handles at once. The default and the minimum is 1.
+    pub fn concurrency(mut self, concurrency: usize) -> Self {
+        self.concurrency = concurrency.max(1);
+        self
+    }
+
+    /// Works until `stop` resolves, then waits for the running handlers and settles their records.
+    /// The worker outlasts broker failures. Dropping this future cancels the handlers, and their
+    /// records are delivered again when the leases end.
+    ///
+    /// # Errors
+    /// If the queue does not exist or access is denied, or if no broker responds when the worker
+    /// starts or stops.
+    pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<WorkerStats, Error> {
+        let lease = self.queue.summary().await?.settings.lease;
+        let period = (lease / 3).max(Duration::from_millis(1));
+        let mut renewals = interval_at(Instant::now() + period, period);
+        renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut stop = pin!(stop);
+        let mut run = Run::default();
+        loop {
+            run.start_requests(&self.queue, self.concurrency);
+            if run.is_stopping && run.held.is_empty() && run.receiving.is_none() {
+                return run.error.map_or(Ok(run.stats), Err);
+            }
+            tokio::select! {
+                biased;
+                () = &mut stop, if !run.is_stopping => run.is_stopping = true,
+                _ = renewals.tick(), if run.renewing.is_none() => run.renew(&self.queue, lease),
+                () = finish(&mut run.renewing) => {}
+                Some(Ok(result)) = run.handlers.join_next() => run.handled(result),
+                (actions, result) = finish(&mut run.settling) => run.settled(actions, result),
+                jobs = finish(&mut run.receiving) => run.received(jobs, &self.handler),
+            }
+        }
+    }
+}
+
+type Actions = Vec<(Receipt, Action)>;
+type Request<T> = Option<BoxFuture<'static, T>>;
+
+/// The state of a running worker.
+#[derive(Default)]
+struct Run {
+    /// The leases to renew: those of `handlers`, `results` and `settling`.
+    held: BTreeSet<Receipt>,
+    handlers: JoinSet<(Receipt, Action)>,
+    /// The results that wait for the next Settle.
+    results: Actions,
+    receiving: Request<Result<Vec<Job>, Error>>,
+    settling: Request<(Actions, Result<Vec<Outcome>, Error>)>,
+    renewing: Request<()>,
+    paused_until: Option<Instant>,
+    is_stopping: bool,
+    error: Option<Error>,
+    stats: WorkerStats,
+}
+
+impl Run {
+    fn start_requests(&mut self, queue: &Queue, concurrency: usize) {
+        if self.settling.is_none() && !self.results.is_empty() {
+            let (queue, actions) = (queue.clone(), std::mem::take(&mut self.results));
+            self.settling = Some(Box::pin(async move {
+                let result = queue.settle_all(&actions).await;
+                (actions, result)
+            }));
+        }
+        // A handler's slot is free before its result is settled, but only so many results may wait.
+        let unsettled_room = concurrency.saturating_mul(2).saturating_sub(self.held.len());
+        let room = unsettled_room.min(concurrency - self.handlers.len()).min(RECORDS_PER_CALL_MAX);
+        if self.receiving.is_none() && !self.is_stopping && room > 0 {
+            let (queue, paused_until) = (queue.clone(), self.paused_until.take());
+            self.receiving = Some(Box::pin(async move {
+                let Some(time) = paused_until else {
+                    return queue.receive(room, RECEIVE_WAIT).await;
+                };
+                sleep_until(time).await;
+                Ok(Vec::new())
+            }));
+        }
+    }
+
+    fn received(&mut self, jobs: Result<Vec<Job>, Error>, handler: &Arc<impl Handler>) {
+        let jobs = jobs.unwrap_or_else(|error| {
+            self.failed(error);
+            Vec::new()
+        });
+        for Job { record, receipt, .. } in jobs {
+            self.held.insert(receipt);
+            if self.is_stopping {
+                self.results.push((receipt, Action::Release(Duration::ZERO)));
+                continue;
+            }
+            let handler = Arc::clone(handler);
+            let call = AssertUnwindSafe(async move { handler.handle(record).await }).catch_unwind();
+            let panicked = |_| Err(HandlerError::poison("the handler panicked"));
+            self.handlers.spawn(call.map(move |it| (receipt, action(it.unwrap_or_else(panicked)))));
+        }
+    }
+
+    fn handled(&mut self, (receipt, action): (Receipt, Action)) {
+        if matches!(action, Action::Release(_)) {
+            self.paused_until = Some(Instant::now() + PAUSE);
+        }
+        self.results.push((receipt, action));
+    }
+
+    fn settled(&mut self, actions: Actions, result: Result<Vec<Outcome>, Error>) {
+        let outcomes = match result {
+            Ok(outcomes) => outcomes,
+            Err(error) if error.is_retriable() && !self.is_stopping => {
+                self.failed(error);
+                return self.results.extend(actions);
+            }
+            Err(error) => {
+                self.is_stopping = true;
+                self.error.get_or_insert(error);
+                vec![Outcome::LeaseLost; actions.len()]
+            }
+        };
+        for ((receipt, action), outcome) in actions.into_iter().zip(outcomes) {
+            self.held.remove(&receipt);
+            match (action, outcome) {
+                (_, Outcome::LeaseLost) => self.stats.lost += 1,
+                (Action::Ack, _) => self.stats.acked += 1,
+                (Action::Reject(_), _) => self.stats.rejected += 1,
+                _ => self.stats.retried += 1,
+            }
+        }
+    }
+
+    fn renew(&mut self, queue: &Queue, lease: Duration) {
+        let actions: Actions = self.held.iter().map(|it| (*it, Action::Renew(lease))).collect();
+        let queue = queue.clone();
+        self.renewing = Some(Box::pin(async move {
+            if let Err(error) = queue.settle_all(&actions).await {
+                warn!(queue = queue.name(), err = %error, "cannot renew leases");
+            }
+        }));
+    }
+
+    fn failed(&mut self, error: Error) {
+        if error.is_retriable() {
+            warn!(err = %error, "queue request failed, retrying");
+            self.paused_until = Some(Instant::now() + PAUSE);
+        } else {
+            self.is_stopping = true;
+            self.error.get_or_insert(error);
+        }
+    }
+}
+
+/// Waits for the request and clears it. Never resolves if there is none. This is cancel safe.
+async fn finish<T>(request: &mut Request<T>) -> T {
+    let Some(future) = request else { return std::future::pending().await };
+    let output = future.await;
+    *request = None;
+    output
+}
+
+fn action(result: Result<(), HandlerError>) -> Action {
+    let Err(error) = result else { return Action::Ack };
+    match error.kind() {
+        HandlerErrorKind::Transient => Action::Retry(error.to_string()),
+        HandlerErrorKind::Unavailable => Action::Release(PAUSE),
+        HandlerErrorKind::Poison => Action::Reject(error.to_string()),
+    }
+}
