@@ -6,7 +6,7 @@ pub use crate::terminal::BasicOptions as Globals;
 
 use crate::commands::{
     acl, apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
-    quota, security, server, tail, token, topic, transaction, user,
+    queue, quota, security, server, tail, token, topic, transaction, user,
 };
 use crate::lab::{bench, demo, local};
 use crate::terminal;
@@ -62,6 +62,9 @@ pub(crate) enum Command {
     /// Inspect and delete consumer groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
+    /// Manage queues, and send and receive their records
+    #[command(subcommand)]
+    Queue(queue::QueueCommand),
     /// Inspect and abort transactions
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),

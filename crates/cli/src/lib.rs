@@ -62,7 +62,7 @@ pub use terminal::{
 use args::{Cli, Command, TopicSubcommand};
 use commands::{
     acl, apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
-    quota, security, server, tail, token, topic, transaction, user, version,
+    queue, quota, security, server, tail, token, topic, transaction, user, version,
 };
 use lab::bench;
 use terminal::secret::hide_tokens;
@@ -105,6 +105,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
             block_on(consume::run(globals, &args))
         }
         Command::Tail(args) => block_on(tail::run(globals, &args)),
+        Command::Queue(command) => block_on(queue::run(globals, command)),
         Command::Transaction(command) => block_on(transaction::run(globals, command)),
         Command::Group(command) => block_on(group::run(globals, command)),
         Command::Cluster(command) => block_on(cluster::run(globals, command)),

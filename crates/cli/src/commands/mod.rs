@@ -13,6 +13,7 @@ pub(crate) mod group;
 pub(crate) mod man;
 pub(crate) mod partition;
 pub(crate) mod produce;
+pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod security;
 pub(crate) mod server;

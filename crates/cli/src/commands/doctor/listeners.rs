@@ -48,7 +48,15 @@ pub(super) fn inspect(config: &Settings) -> Vec<Finding> {
     // Hold all sockets at once, to detect two listeners that are configured with the same port.
     let mut sockets = Vec::new();
     let mut findings = Vec::new();
-    for Listener { name, bind, bind_check, .. } in enabled(config) {
+    let advertised = enabled(config).into_iter().map(|it| (it.name, it.bind_check, it.bind));
+    // AMQP and SQS clients are never redirected, so those listeners advertise no address.
+    let others = [
+        (Endpoint::Amqp, "listener amqp", &config.amqp),
+        (Endpoint::Sqs, "listener sqs", &config.sqs),
+    ];
+    let others =
+        others.into_iter().filter_map(|(name, check, it)| Some((name, check, it.bind.as_ref()?)));
+    for (name, bind_check, bind) in advertised.chain(others) {
         let bound = TcpListener::bind((bind.host.as_str(), bind.port));
         findings.push(judge(name, bind_check, bind, bound.as_ref().map(drop)));
         sockets.push(bound);

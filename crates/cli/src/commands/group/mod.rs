@@ -7,7 +7,7 @@ mod describe;
 mod lag;
 mod list;
 mod name;
-mod seek;
+pub(crate) mod seek;
 mod view;
 
 use std::process::ExitCode;

@@ -76,7 +76,7 @@ fn print(globals: &Globals, resets: &[OffsetReset]) -> Result<(), Failure> {
 }
 
 /// Converts `--to` to a position, rejecting negative offsets.
-fn position(to: &To, zone: Zone) -> Result<Position, Failure> {
+pub(crate) fn position(to: &To, zone: Zone) -> Result<Position, Failure> {
     Ok(match to {
         To::Start => Position::Earliest,
         To::End => Position::Latest,

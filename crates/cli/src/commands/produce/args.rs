@@ -82,7 +82,7 @@ impl ProduceArgs {
 }
 
 /// Parses `NAME=VALUE`, splitting at the first equals sign. The value may be any bytes.
-fn header(text: Vec<u8>) -> Result<(String, Option<Bytes>), String> {
+pub(crate) fn header(text: Vec<u8>) -> Result<(String, Option<Bytes>), String> {
     let shown = String::from_utf8_lossy(&text).into_owned();
     let at = text.iter().position(|byte| *byte == b'=').filter(|at| *at > 0);
     let at = at.ok_or_else(|| format!("header {shown:?} is not NAME=VALUE"))?;

@@ -7,7 +7,7 @@ use crate::terminal::record::Input;
 
 /// How the input bytes are decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Encoding {
+pub(crate) enum Encoding {
     /// Drop a BOM and the CR of CRLF, and convert UTF-16 to UTF-8.
     Text,
     /// Keep every byte.
@@ -16,7 +16,7 @@ pub(super) enum Encoding {
 
 /// How a line becomes a record.
 #[derive(Clone, Debug)]
-pub(super) enum LineFormat {
+pub(crate) enum LineFormat {
     /// The line is the value. The `Input` holds the key, headers and partition from the command
     /// line.
     Value(Input),

@@ -9,10 +9,11 @@ mod tally;
 
 use std::process::ExitCode;
 
-pub(crate) use args::ProduceArgs;
+pub(crate) use args::{ProduceArgs, header};
+pub(crate) use line_format::{Encoding, LineFormat};
 pub(crate) use sender::{failure, to_record};
+pub(crate) use stdin::read as read_stdin;
 
-use line_format::LineFormat;
 use sender::RecordSender;
 
 use crate::connection::{connect, limits};

@@ -13,9 +13,9 @@ const BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// A record and the line on which it starts, counted from 1.
 #[derive(Debug)]
-pub(super) struct Numbered {
+pub(crate) struct Numbered {
     pub(super) line: u64,
-    pub(super) input: Input,
+    pub(crate) input: Input,
 }
 
 /// Reads records line by line.

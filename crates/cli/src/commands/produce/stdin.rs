@@ -18,13 +18,13 @@ const CHUNKS_QUEUED_MAX: usize = 4;
 
 /// A chunk of parsed records, optionally followed by the error that stopped the reading.
 #[derive(Debug)]
-pub(super) struct Chunk {
-    pub(super) records: Vec<Numbered>,
-    pub(super) error: Option<Failure>,
+pub(crate) struct Chunk {
+    pub(crate) records: Vec<Numbered>,
+    pub(crate) error: Option<Failure>,
 }
 
 /// Starts the reader thread. The channel closes after the last line or the first invalid one.
-pub(super) fn read(
+pub(crate) fn read(
     line_format: LineFormat,
     encoding: Encoding,
 ) -> Result<Receiver<Chunk>, Failure> {

@@ -20,7 +20,7 @@ use crate::terminal::{
 
 /// The modes, in the order of a migration.
 const MODES: [&str; 4] = ["off", "accept", "prefer", "require"];
-const LISTENERS: [&str; 4] = ["client", "internal", "http", "kafka"];
+const LISTENERS: [&str; 6] = ["client", "internal", "http", "kafka", "amqp", "sqs"];
 
 const COLUMNS: &[Column] = &[
     Column::number("BROKER"),

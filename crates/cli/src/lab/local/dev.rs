@@ -1,6 +1,5 @@
 //! `tidelog dev`: runs a local cluster in the foreground until Ctrl-C.
 
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,17 +8,16 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::front_ends::FrontEnds;
 use super::ports::listen_once;
 use super::secure::{Access, secure};
-use super::{Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir, free_ports};
+use super::{Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir};
 use crate::terminal::{Failure, runtime};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between checks for brokers that have exited.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
-/// The default Kafka port of broker 1. Each further broker's is one higher.
-const KAFKA_PORT: u16 = 9092;
 
 /// Arguments of `tidelog dev`.
 #[derive(Clone, Debug, clap::Args)]
@@ -34,7 +32,8 @@ pub struct DevArgs {
     /// Directory for persistent data [default: a temporary directory, removed on exit]
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Use any free ports instead of the defaults, which start at 7071, 7171, 8071 and 9092
+    /// Use any free ports instead of the defaults, which start at 7071, 7171, 8071, 9092, 5672
+    /// and 9324
     #[arg(long)]
     pub free_ports: bool,
 }
@@ -57,10 +56,10 @@ impl DevCommand {
             reject_taken_ports(&default_ports(self.args.nodes))?;
         }
         runtime::block_on(async move {
-            let (work_dir, mut cluster, notes) = create(&self.args).map_err(failed)?;
+            let (work_dir, mut cluster, front_ends) = create(&self.args).map_err(failed)?;
             let certificates = work_dir.path().join("security");
             let access = self.secure.then(|| secure(&cluster, &certificates)).transpose()?;
-            serve(&mut cluster, work_dir.path(), &notes, access.as_ref()).await.map_err(failed)
+            serve(&mut cluster, work_dir.path(), &front_ends, access.as_ref()).await.map_err(failed)
         })?;
         Ok(ExitCode::SUCCESS)
     }
@@ -78,8 +77,8 @@ fn failed(err: Error) -> Failure {
     Failure::because("the local cluster failed", &err)
 }
 
-/// Writes the brokers' configurations. Also returns the notes about their Kafka ports.
-fn create(args: &DevArgs) -> Result<(WorkDir, LocalCluster, Vec<String>), Error> {
+/// Writes the brokers' configurations.
+fn create(args: &DevArgs) -> Result<(WorkDir, LocalCluster, FrontEnds), Error> {
     // Don't pass `--dir` to `WorkDir::new`, which requires an empty directory: `dev` can restart a
     // cluster from the data of an earlier run.
     let work_dir = match &args.dir {
@@ -90,21 +89,20 @@ fn create(args: &DevArgs) -> Result<(WorkDir, LocalCluster, Vec<String>), Error>
     reject_other_size(dir, args.nodes)?;
 
     let mut setup = Setup::new(dir, args.nodes)?;
-    let kafka = if args.free_ports {
-        KafkaPorts { ports: free_ports(args.nodes as usize)?, notes: Vec::new() }
-    } else {
+    if !args.free_ports {
         setup.ports = default_ports(args.nodes);
-        KafkaPorts::preferring((KAFKA_PORT..).take(args.nodes as usize))?
-    };
-    let cluster = LocalCluster::create_with_kafka(&setup, &kafka.ports)?;
-    Ok((work_dir, cluster, kafka.notes))
+    }
+    let front_ends = FrontEnds::choose(args.nodes as usize, args.free_ports)?;
+    let cluster = LocalCluster::create_with_kafka(&setup, &front_ends.kafka.ports)?;
+    front_ends.configure(&cluster)?;
+    Ok((work_dir, cluster, front_ends))
 }
 
 #[expect(clippy::print_stdout, reason = "the addresses are the result of the command")]
 async fn serve(
     cluster: &mut LocalCluster,
     dir: &Path,
-    kafka_notes: &[String],
+    front_ends: &FrontEnds,
     access: Option<&Access>,
 ) -> Result<(), Error> {
     let mut interrupts =
@@ -118,7 +116,7 @@ async fn serve(
         _ = terminations.recv() => return cluster.stop_all(STOP_TIMEOUT).await,
         ready = cluster.ready(READY_TIMEOUT) => ready?,
     }
-    println!("{}", welcome(cluster, dir, kafka_notes, access));
+    println!("{}", welcome(cluster, dir, front_ends, access));
     tokio::select! {
         biased;
         _ = interrupts.recv() => {}
@@ -159,31 +157,6 @@ fn default_ports(nodes: u32) -> Vec<BrokerPorts> {
     (1..=nodes).map(BrokerPorts::default_of).collect()
 }
 
-/// The brokers' Kafka ports, and a note for the user about each one that is not the default.
-struct KafkaPorts {
-    ports: Vec<u16>,
-    notes: Vec<String>,
-}
-
-impl KafkaPorts {
-    /// Replaces each port that is in use with a free one. Developers often run Kafka itself on these
-    /// ports, and that must not keep the cluster from starting.
-    fn preferring(preferred: impl IntoIterator<Item = u16>) -> Result<Self, Error> {
-        let (mut ports, mut notes) = (Vec::new(), Vec::new());
-        for (id, port) in (1_u32..).zip(preferred) {
-            if listen_once((Ipv4Addr::LOCALHOST, port)).is_ok() {
-                ports.push(port);
-                continue;
-            }
-            let free = free_ports(1)?[0];
-            ports.push(free);
-            notes
-                .push(format!("port {port} is in use, so broker {id} serves Kafka on port {free}"));
-        }
-        Ok(Self { ports, notes })
-    }
-}
-
 /// Fails if one of the brokers' ports is in use. The process that listens there could receive
 /// requests meant for the new brokers, or even form a cluster with them.
 fn reject_taken_ports(ports: &[BrokerPorts]) -> Result<(), Failure> {
@@ -212,7 +185,7 @@ fn reject_other_size(dir: &Path, nodes: u32) -> Result<(), Error> {
 fn welcome(
     cluster: &LocalCluster,
     dir: &Path,
-    kafka_notes: &[String],
+    front_ends: &FrontEnds,
     access: Option<&Access>,
 ) -> String {
     let mut text = format!("a cluster of {} brokers is up\n\n", cluster.brokers().len());
@@ -225,7 +198,8 @@ fn welcome(
             &format!("  broker {id}  clients {client}  kafka {kafka}  http {http}  pid {pid}\n");
     }
     text.push('\n');
-    text.extend(kafka_notes.iter().map(|note| format!("{note}\n")));
+    text += &front_ends.notes();
+    text += &front_ends.queue_urls(access.is_some());
     let servers = cluster.kafka_bootstrap().join(",");
     text += &format!("to connect a Kafka client, set bootstrap.servers={servers}\n");
     // Commands connect to the default ports automatically, so `-b` is only needed for other ports.
@@ -261,17 +235,6 @@ mod tests {
         ports[0].http = other.local_addr().unwrap().port();
         let refused = reject_taken_ports(&ports).unwrap_err().to_string();
         assert!(refused.contains(&ports[0].http_address().to_string()), "{refused}");
-    }
-
-    #[test]
-    fn a_kafka_port_in_use_is_replaced_with_a_note() {
-        let other = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (free, taken) = (free_ports(1).unwrap()[0], other.local_addr().unwrap().port());
-        let KafkaPorts { ports, notes } = KafkaPorts::preferring([free, taken]).unwrap();
-        assert_eq!(ports[0], free);
-        assert!(![free, taken].contains(&ports[1]), "{ports:?}");
-        let note = format!("port {taken} is in use, so broker 2 serves Kafka on port {}", ports[1]);
-        assert_eq!(notes, [note]);
     }
 
     #[test]

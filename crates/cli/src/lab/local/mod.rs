@@ -9,6 +9,7 @@
 mod broker;
 mod dev;
 mod error;
+mod front_ends;
 mod http;
 mod metrics;
 mod parent;

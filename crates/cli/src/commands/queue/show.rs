@@ -1,0 +1,216 @@
+//! `tidelog queue list` and `describe`.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use serde::Serialize;
+use tidelog_client::Client;
+use tidelog_client::queue::{Queue, QueueProgress, QueueSummary};
+
+use crate::terminal::moment::now;
+use crate::terminal::{Column, Failure, Globals, Page, or_dash, warn};
+
+/// How many queues `list` describes at once.
+const DESCRIBES_IN_FLIGHT: usize = 16;
+
+/// A queue's name and settings.
+#[derive(Debug, Serialize)]
+pub(super) struct Definition {
+    queue: String,
+    namespace: String,
+    topic: String,
+    group: String,
+    partition_count: u32,
+    owns_topic: bool,
+    lease_ms: u128,
+    delivery_limit: Option<u64>,
+    backoff_min_ms: u128,
+    backoff_max_ms: u128,
+    ordered: bool,
+    ttl_ms: Option<u128>,
+    dead_letter_queue: Option<String>,
+    dedup_window_ms: Option<u128>,
+}
+
+/// The unfinished records of a queue, or of one of its partitions.
+#[derive(Debug, Serialize)]
+struct Counts {
+    ready: u64,
+    leased: u64,
+    delayed: u64,
+    dying: u64,
+    oldest_seconds: Option<i64>,
+}
+
+#[derive(Debug, Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    definition: Definition,
+    /// Absent if the queue could not be described.
+    counts: Option<Counts>,
+}
+
+#[derive(Debug, Serialize)]
+struct Described {
+    #[serde(flatten)]
+    definition: Definition,
+    counts: Counts,
+    partitions: Vec<Partition>,
+}
+
+#[derive(Debug, Serialize)]
+struct Partition {
+    partition: u32,
+    #[serde(flatten)]
+    counts: Counts,
+    start_offset: u64,
+    dead_letter_error: Option<String>,
+}
+
+const LISTED_COLUMNS: &[Column] = &[
+    Column::text("QUEUE"),
+    Column::text("NAMESPACE"),
+    Column::text("TOPIC"),
+    Column::number("READY"),
+    Column::number("LEASED"),
+    Column::number("DELAYED"),
+    Column::number("OLDEST-SECONDS"),
+];
+
+const PARTITION_COLUMNS: &[Column] = &[
+    Column::number("PARTITION"),
+    Column::number("READY"),
+    Column::number("LEASED"),
+    Column::number("DELAYED"),
+    Column::number("OLDEST-SECONDS"),
+    Column::number("START"),
+];
+
+pub(super) async fn list(globals: &Globals, client: &Client) -> Result<(), Failure> {
+    let describe = |summary: QueueSummary| async move {
+        let described =
+            client.queue(&summary.name).in_namespace(&summary.namespace).describe().await;
+        if let Err(error) = &described {
+            warn(
+                globals.color(),
+                &format!("cannot count the records of queue {}: {error}", summary.name),
+            );
+        }
+        Listed {
+            definition: summary.into(),
+            counts: described.ok().map(|it| Counts::of(&it.partitions)),
+        }
+    };
+    let queues = stream::iter(client.list_queues().await?);
+    let listed: Vec<_> = queues.map(describe).buffered(DESCRIBES_IN_FLIGHT).collect().await;
+    let cells = |Listed { definition, counts }: &Listed| {
+        let namespace = or_dash(Some(&definition.namespace).filter(|it| !it.is_empty()));
+        let counts = counts.as_ref().map_or_else(|| ["-"; 4].map(str::to_owned), Counts::cells);
+        [definition.queue.clone(), namespace, definition.topic.clone()]
+            .into_iter()
+            .chain(counts)
+            .collect()
+    };
+    Ok(globals.output().table("queue.list", &listed, LISTED_COLUMNS, cells)?)
+}
+
+pub(super) async fn describe(globals: &Globals, queue: &Queue) -> Result<(), Failure> {
+    let description = queue.describe().await?;
+    let partition = |(partition, progress): (u32, &QueueProgress)| Partition {
+        partition,
+        counts: Counts::of(std::slice::from_ref(progress)),
+        start_offset: progress.start.0,
+        dead_letter_error: progress.dead_letter_error.clone(),
+    };
+    let described = Described {
+        definition: description.summary.into(),
+        counts: Counts::of(&description.partitions),
+        partitions: (0..).zip(&description.partitions).map(partition).collect(),
+    };
+    Ok(globals.output().item("queue.describe", &described, |_| described.page())?)
+}
+
+impl Described {
+    fn page(&self) -> Page {
+        let row = |it: &Partition| {
+            let first = std::iter::once(it.partition.to_string());
+            first.chain(it.counts.cells()).chain([it.start_offset.to_string()]).collect()
+        };
+        let mut page = Page::new()
+            .properties(self.definition.properties())
+            .table(PARTITION_COLUMNS, self.partitions.iter().map(row));
+        for Partition { partition, dead_letter_error, .. } in &self.partitions {
+            if let Some(error) = dead_letter_error {
+                page = page.verdict(
+                    false,
+                    format!("partition {partition} cannot write its dead letters: {error}"),
+                );
+            }
+        }
+        page
+    }
+}
+
+impl Counts {
+    fn of(partitions: &[QueueProgress]) -> Self {
+        let sum = |count: fn(&QueueProgress) -> u64| partitions.iter().map(count).sum();
+        let oldest = partitions.iter().filter_map(|it| it.oldest).min();
+        Self {
+            ready: sum(|it| it.ready),
+            leased: sum(|it| it.leased),
+            delayed: sum(|it| it.delayed),
+            dying: sum(|it| it.dying),
+            oldest_seconds: oldest.map(|time| now().0.saturating_sub(time.0).max(0) / 1_000),
+        }
+    }
+
+    fn cells(&self) -> [String; 4] {
+        [
+            self.ready.to_string(),
+            self.leased.to_string(),
+            self.delayed.to_string(),
+            or_dash(self.oldest_seconds),
+        ]
+    }
+}
+
+impl Definition {
+    pub(super) fn properties(&self) -> [(&'static str, String); 11] {
+        let millis = |ms: Option<u128>| or_dash(ms.map(|ms| format!("{ms} ms")));
+        [
+            ("queue", self.queue.clone()),
+            ("topic", self.topic.clone()),
+            ("partitions", self.partition_count.to_string()),
+            ("group in ACLs", self.group.clone()),
+            ("lease", millis(Some(self.lease_ms))),
+            ("delivery limit", or_dash(self.delivery_limit)),
+            ("backoff", format!("{} to {} ms", self.backoff_min_ms, self.backoff_max_ms)),
+            ("ordered", if self.ordered { "yes" } else { "no" }.to_owned()),
+            ("TTL", millis(self.ttl_ms)),
+            ("dead-letter queue", or_dash(self.dead_letter_queue.as_ref())),
+            ("deduplication window", millis(self.dedup_window_ms)),
+        ]
+    }
+}
+
+impl From<QueueSummary> for Definition {
+    fn from(summary: QueueSummary) -> Self {
+        let settings = summary.settings;
+        Self {
+            queue: summary.name,
+            namespace: summary.namespace,
+            topic: summary.topic.to_string(),
+            group: summary.group,
+            partition_count: summary.partitions,
+            owns_topic: summary.owns_topic,
+            lease_ms: settings.lease.as_millis(),
+            delivery_limit: settings.delivery_limit,
+            backoff_min_ms: settings.backoff_min.as_millis(),
+            backoff_max_ms: settings.backoff_max.as_millis(),
+            ordered: settings.ordered,
+            ttl_ms: settings.ttl.as_ref().map(Duration::as_millis),
+            dead_letter_queue: settings.dead_letter_queue,
+            dedup_window_ms: settings.dedup_window.as_ref().map(Duration::as_millis),
+        }
+    }
+}

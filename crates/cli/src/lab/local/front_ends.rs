@@ -1,0 +1,112 @@
+//! The Kafka, AMQP and SQS ports of `tidelog dev`.
+
+use std::net::Ipv4Addr;
+
+use tidelog_broker::Endpoint;
+
+use super::ports::listen_once;
+use super::{Error, LocalCluster, free_ports};
+
+/// The brokers' ports for one protocol, and a note for the user about each one that is not the default.
+pub(super) struct Ports {
+    pub(super) ports: Vec<u16>,
+    notes: Vec<String>,
+}
+
+/// The ports of all front ends.
+pub(super) struct FrontEnds {
+    pub(super) kafka: Ports,
+    amqp: Ports,
+    sqs: Ports,
+}
+
+impl FrontEnds {
+    /// Chooses the ports. By default, broker 1 gets each protocol's usual port, and each further
+    /// broker the next one.
+    pub(super) fn choose(nodes: usize, any_free: bool) -> Result<Self, Error> {
+        let ports = |protocol, first: u16| match any_free {
+            true => Ok(Ports { ports: free_ports(nodes)?, notes: Vec::new() }),
+            false => Ports::preferring(protocol, (first..).take(nodes)),
+        };
+        Ok(Self {
+            kafka: ports("Kafka", 9092)?,
+            amqp: ports("AMQP", 5672)?,
+            sqs: ports("SQS", 9324)?,
+        })
+    }
+
+    /// Adds the AMQP and SQS listeners to the configuration files that the cluster has just written.
+    pub(super) fn configure(&self, cluster: &LocalCluster) -> Result<(), Error> {
+        for (index, broker) in cluster.brokers().iter().enumerate() {
+            let path = broker.config();
+            let mut text = std::fs::read_to_string(path).map_err(Error::at("read", path))?;
+            for (name, ports) in [(Endpoint::Amqp, &self.amqp), (Endpoint::Sqs, &self.sqs)] {
+                text += &format!("\n[listener.{name}]\nbind = \"{}\"\n", ports.address(index));
+            }
+            std::fs::write(path, text).map_err(Error::at("write", path))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the lines that list the ports which are not the default.
+    pub(super) fn notes(&self) -> String {
+        let notes = [&self.kafka, &self.amqp, &self.sqs].into_iter().flat_map(|it| &it.notes);
+        notes.map(|note| format!("{note}\n")).collect()
+    }
+
+    /// Returns the lines that tell AMQP and SQS clients where to connect.
+    pub(super) fn queue_urls(&self, tls: bool) -> String {
+        let secure = if tls { "s" } else { "" };
+        let urls = |scheme: &str, ports: &Ports| {
+            let url = |index| format!("{scheme}{secure}://{}", ports.address(index));
+            (0..ports.ports.len()).map(url).collect::<Vec<_>>().join(" ")
+        };
+        format!(
+            "AMQP 0-9-1 is at {}\nSQS is at {}\n",
+            urls("amqp", &self.amqp),
+            urls("http", &self.sqs)
+        )
+    }
+}
+
+impl Ports {
+    /// Replaces each port that is in use with a free one. Developers often run Kafka or RabbitMQ
+    /// itself on these ports, and that must not keep the cluster from starting.
+    fn preferring(protocol: &str, preferred: impl IntoIterator<Item = u16>) -> Result<Self, Error> {
+        let (mut ports, mut notes) = (Vec::new(), Vec::new());
+        for (id, port) in (1_u32..).zip(preferred) {
+            if listen_once((Ipv4Addr::LOCALHOST, port)).is_ok() {
+                ports.push(port);
+                continue;
+            }
+            let free = free_ports(1)?[0];
+            ports.push(free);
+            notes.push(format!(
+                "port {port} is in use, so broker {id} serves {protocol} on port {free}"
+            ));
+        }
+        Ok(Self { ports, notes })
+    }
+
+    fn address(&self, index: usize) -> String {
+        format!("{}:{}", Ipv4Addr::LOCALHOST, self.ports[index])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_port_in_use_is_replaced_with_a_note() {
+        let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (free, taken) = (free_ports(1).unwrap()[0], other.local_addr().unwrap().port());
+        let Ports { ports, notes } = Ports::preferring("Kafka", [free, taken]).unwrap();
+        assert_eq!(ports[0], free);
+        assert!(![free, taken].contains(&ports[1]), "{ports:?}");
+        let note = format!("port {taken} is in use, so broker 2 serves Kafka on port {}", ports[1]);
+        assert_eq!(notes, [note]);
+    }
+}
