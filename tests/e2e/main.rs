@@ -61,6 +61,7 @@ mod open_files;
 mod overload;
 mod pauses;
 mod pipes;
+mod queues;
 mod rates;
 mod rebalances;
 mod recovers;

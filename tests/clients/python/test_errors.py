@@ -41,6 +41,7 @@ UNKNOWN_GROUP = Case({"group_id": "missing"}, Code.NOT_FOUND, "GROUP_ID_NOT_FOUN
 UNKNOWN_TRANSACTIONAL_ID = Case(
     {"transactional_id": "missing"}, Code.NOT_FOUND, "TRANSACTIONAL_ID_NOT_FOUND"
 )
+UNKNOWN_QUEUE = Case({"queue": {"name": "missing"}}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND")
 # The request has no fields, so only the tests that cover all RPCs can make it fail.
 EMPTY_REQUEST = None
 
@@ -107,6 +108,19 @@ CASES = {
     "MetadataService.DescribeCluster": EMPTY_REQUEST,
     "MetadataService.DescribeTopics": unknown_topic({"topics": ["missing"]}, Code.OK),
     "MetadataService.ListTopics": invalid({"max_topics": 2**31}),
+    "QueueService.CreateQueue": Case(
+        {"name": "a b"}, Code.INVALID_ARGUMENT, "INVALID_TOPIC_EXCEPTION"
+    ),
+    "QueueService.DeleteQueue": UNKNOWN_QUEUE,
+    "QueueService.DescribeQueue": UNKNOWN_QUEUE,
+    "QueueService.ListQueues": invalid({"after": {"name": "a" * 256}}),
+    "QueueService.PurgeQueue": UNKNOWN_QUEUE,
+    "QueueService.Receive": UNKNOWN_QUEUE,
+    "QueueService.RedriveQueue": UNKNOWN_QUEUE,
+    "QueueService.SeekQueue": UNKNOWN_QUEUE,
+    "QueueService.Send": UNKNOWN_QUEUE,
+    "QueueService.Settle": UNKNOWN_QUEUE,
+    "QueueService.Work": invalid({}),
     "SecurityService.CheckAcl": invalid({"principal": "User:alice"}),
     "SecurityService.CreateAcls": disabled({"acls": [{"principal": "User:alice"}]}),
     "SecurityService.CreateToken": disabled({"user": "missing"}),

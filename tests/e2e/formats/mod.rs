@@ -2,13 +2,14 @@
 //! file holds one broker's `data`, the command output at the time (`answers.txt`), and the format
 //! versions (`formats.txt`). From folder 5 on, `kafka.txt` describes what Kafka clients stored. From
 //! folder 7 on, `security.txt` describes the users, tokens, ACLs and quotas. From folder 8 on, the
-//! data has transactions.
+//! data has transactions, and from folder 9 on, queues.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
 //! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
 
 mod journal;
 mod kafka;
+mod queues;
 mod security;
 mod transactions;
 
@@ -80,6 +81,9 @@ async fn data_of_every_format_is_read() {
         if expected.contains(transactions::IN_LOG) {
             transactions::check(&stage, &kafka_address).await;
         }
+        if expected.contains(queues::IN_LOG) {
+            queues::check(&stage);
+        }
 
         // The log must also accept writes, starting at the next offset.
         let records = expected.lines().filter(|line| line.contains("\"orders\"")).count();
@@ -122,7 +126,7 @@ async fn what_is_written_now_is_among_them() {
         "a format has changed: UPDATE=1 adds a folder to {}",
         home().display()
     );
-    let names = [kafka::IN_LOG, security::IN_LOG, transactions::IN_LOG];
+    let names = [kafka::IN_LOG, security::IN_LOG, transactions::IN_LOG, queues::IN_LOG];
     let is_log_only = !names.iter().any(|name| in_snapshot(data, "", name));
     assert!(is_log_only, "a snapshot has replaced the last log entries: run the test again");
     let folder = home().join((folders().len() + 1).to_string());
@@ -172,10 +176,12 @@ async fn write(stage: &Stage, kafka_address: &str, secrets: &Path) -> String {
     compacted(stage).await;
     security::write(stage, secrets, security::IN_SNAPSHOT);
     transactions::write(stage, kafka_address, transactions::IN_SNAPSHOT).await;
+    queues::write(stage, queues::IN_SNAPSHOT).await;
     kafka::write(stage, kafka_address, kafka::IN_SNAPSHOT).await;
     snapshots(stage).await;
     kafka::write(stage, kafka_address, kafka::IN_LOG).await;
     transactions::write(stage, kafka_address, transactions::IN_LOG).await;
+    queues::write(stage, queues::IN_LOG).await;
     security::write(stage, secrets, security::IN_LOG);
     answers(stage, true)
 }
