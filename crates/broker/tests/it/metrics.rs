@@ -202,6 +202,11 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     assert!(documented.remove("tidelog_kafka_requests_total"));
     // This one has a sample only during a transaction. The end-to-end tests check it.
     assert!(documented.remove("tidelog_partition_open_transaction_seconds"));
+    // These have a sample for each queue. The end-to-end tests check them.
+    documented.retain(|name| {
+        !(name.starts_with("tidelog_queue_")
+            && (name.ends_with("_records") || name.ends_with("_seconds")))
+    });
     // These have samples only with TLS. `tls` checks them.
     documented.retain(|name| !name.starts_with("tidelog_tls_"));
     assert!(documented.len() > 50);

@@ -6,6 +6,7 @@ use tidelog_proto::v1::admin_service_client::AdminServiceClient as Admin;
 use tidelog_proto::v1::group_service_client::GroupServiceClient as Groups;
 use tidelog_proto::v1::log_service_client::LogServiceClient as Log;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient as Metadata;
+use tidelog_proto::v1::queue_service_client::QueueServiceClient as Queues;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient as Security;
 use tidelog_proto::v1::topic_admin_service_client::TopicAdminServiceClient as Topics;
 use tidelog_proto::v1::transaction_service_client::TransactionServiceClient as Transactions;
@@ -16,7 +17,7 @@ use tidelog_types::acl::AclOperation::{
 use tidelog_types::acl::ResourceType;
 use tonic::{Response, Status, Streaming};
 
-use super::{ABSENT, GROUP, Kind, Row, TRANSACTIONAL_ID, on_group, on_transactional_id};
+use super::{ABSENT, GROUP, Kind, QUEUE, Row, TRANSACTIONAL_ID, on_group, on_transactional_id};
 use crate::kafka::client::TOPIC;
 use crate::security::guarded::{on_cluster, on_topic, one_record};
 use crate::with;
@@ -51,6 +52,19 @@ pub(super) fn init_transactions() -> InitTransactionsRequest {
     with!(InitTransactionsRequest { transactional_id: TRANSACTIONAL_ID, timeout_ms: 60_000_u32 })
 }
 
+pub(super) fn create_queue(name: &str) -> CreateQueueRequest {
+    with!(CreateQueueRequest { name: name })
+}
+
+fn queue(name: &str) -> QueueName {
+    with!(QueueName { name: name })
+}
+
+fn work() -> impl Stream<Item = WorkRequest> {
+    stream::iter([with!(WorkRequest { queue: queue(QUEUE), credit: 0_u32 })])
+        .chain(stream::pending())
+}
+
 fn partition() -> TopicPartition {
     with!(TopicPartition { topic: TOPIC })
 }
@@ -80,6 +94,10 @@ pub(super) fn rows() -> Vec<Row> {
     let absent_topic = |operation| [(operation, ResourceType::Topic, ABSENT)];
     let consume = |group| [(Read, ResourceType::Group, group), on_topic(Read)];
     let (describe, alter) = ([on_cluster(Describe)], [on_cluster(Alter)]);
+    let on_queue = |operation| (operation, ResourceType::Topic, QUEUE);
+    let worker = [on_queue(Read), (Read, ResourceType::Group, "queue.jobs")];
+    let dead_letters =
+        [(Read, ResourceType::Topic, "jobs.dlq"), (Read, ResourceType::Group, "queue.jobs.dlq")];
     rows! {
         "DescribeCluster" Metadata.describe_cluster(DescribeClusterRequest {}), [];
         "DescribeTopics" Metadata.describe_topics(with!(DescribeTopicsRequest { topics: [TOPIC.into()] })), [on_topic(Describe)];
@@ -126,6 +144,22 @@ pub(super) fn rows() -> Vec<Row> {
         "ListOpenTransactions" Transactions.list_open_transactions(with!(ListOpenTransactionsRequest { topic: TOPIC })),
             [on_topic(Read)], Forwarded("transactions");
         "AbortOrphanedTransaction" Transactions.abort_orphaned_transaction(with!(AbortOrphanedTransactionRequest { topic: TOPIC })), alter;
+
+        "CreateQueue" Queues.create_queue(with!(CreateQueueRequest {
+            name: ABSENT, replication_factor: 9_u32, settings: with!(QueueSettings { dead_letter_queue: String::new() })
+        })), [(Create, ResourceType::Topic, ABSENT), (Describe, ResourceType::Topic, ABSENT)];
+        "ListQueues" Queues.list_queues(ListQueuesRequest::default()), [on_queue(Describe)], Filtered(QUEUE);
+        "DescribeQueue" Queues.describe_queue(with!(DescribeQueueRequest { queue: queue(QUEUE) })), [on_queue(Describe)], Forwarded("ready");
+        "DeleteQueue" Queues.delete_queue(with!(DeleteQueueRequest { queue: queue(ABSENT) })), absent_topic(Delete);
+        "PurgeQueue" Queues.purge_queue(with!(PurgeQueueRequest { queue: queue(QUEUE) })), worker, Forwarded("purged");
+        "SeekQueue" Queues.seek_queue(with!(SeekQueueRequest { queue: queue(QUEUE), to: earliest() })), worker, Forwarded("Ok(");
+        "RedriveQueue" Queues.redrive_queue(with!(RedriveQueueRequest { queue: queue(QUEUE) })),
+            [on_queue(Write), dead_letters[0], dead_letters[1]], Forwarded("moved");
+        "Send" Queues.send(with!(SendRequest { queue: queue(QUEUE), records: [Record::default()] })),
+            [on_queue(Write)], Forwarded("error: None");
+        "Receive" Queues.receive(with!(ReceiveRequest { queue: queue(QUEUE) })), worker, Forwarded("deliveries");
+        "Settle" Queues.settle(with!(SettleRequest { queue: queue(QUEUE) })), worker, Forwarded("outcomes");
+        "Work" Queues.work(work()).first(), worker, Forwarded("deliveries");
 
         "CreateTopics" Admin.create_topics(with!(CreateTopicsRequest { topics: [with!(NewTopic { name: TOPIC })] })), [on_topic(Create)];
         "CreatePartitions" Admin.create_partitions(with!(CreatePartitionsRequest { topics: [with!(NewPartitions { topic: TOPIC })] })),

@@ -19,6 +19,7 @@ use crate::with;
 // Kafka's numbers for the resources that have configs.
 const TOPIC_CONFIGS: i8 = 2;
 const BROKER_CONFIGS: i8 = 4;
+const GROUP_CONFIGS: i8 = 32;
 
 /// Sends `request` after logging in with `token`, unless that is empty.
 async fn call<C: Call<Response: Debug>>(
@@ -75,7 +76,7 @@ fn open<C: Call<Response: Debug> + Clone + 'static>(request: C) -> Row {
 }
 
 pub(super) fn rows() -> Vec<Row> {
-    [records(), groups(), transactions(), topics(), configs(), cluster()]
+    [records(), groups(), share_groups(), transactions(), topics(), configs(), cluster()]
         .into_iter()
         .flatten()
         .collect()
@@ -159,6 +160,47 @@ fn groups() -> Vec<Row> {
             with!(DeleteGroupsRequest { groups_names: [ABSENT.into()] }),
             &[(Delete, ResourceType::Group, ABSENT)],
         ),
+    ]
+}
+
+fn share_groups() -> Vec<Row> {
+    const SHARED: &str = "shared";
+    let on_shared = |operation| (operation, ResourceType::Group, SHARED);
+    let (read, describe) = ([on_shared(Read)], [on_shared(Describe)]);
+    let described = with!(describe_share_group_offsets::RequestGroup { group_id: SHARED });
+    let configs = with!(describe_configs::DescribeConfigsResource {
+        resource_type: GROUP_CONFIGS,
+        resource_name: SHARED
+    });
+    let edited = with!(incremental_alter_configs::AlterConfigsResource {
+        resource_type: GROUP_CONFIGS,
+        resource_name: SHARED
+    });
+    vec![
+        row(with!(ShareGroupHeartbeatRequest { group_id: SHARED }), &read),
+        row(with!(ShareFetchRequest { group_id: SHARED.to_owned() }), &read),
+        row(
+            with!(ShareAcknowledgeRequest { group_id: SHARED.to_owned(), share_session_epoch: 1 }),
+            &read,
+        ),
+        row(with!(ShareGroupDescribeRequest { group_ids: [SHARED.into()] }), &describe),
+        row(with!(DescribeShareGroupOffsetsRequest { groups: [described] }), &describe),
+        row(with!(AlterShareGroupOffsetsRequest { group_id: SHARED }), &read),
+        row(with!(DeleteShareGroupOffsetsRequest { group_id: SHARED }), &[on_shared(Delete)]),
+        Row {
+            name: "DescribeConfigs of a group",
+            ..row(
+                with!(DescribeConfigsRequest { resources: [configs] }),
+                &[on_shared(DescribeConfigs)],
+            )
+        },
+        Row {
+            name: "IncrementalAlterConfigs of a group",
+            ..row(
+                with!(IncrementalAlterConfigsRequest { resources: [edited] }),
+                &[on_shared(AlterConfigs)],
+            )
+        },
     ]
 }
 

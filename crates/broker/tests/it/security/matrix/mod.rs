@@ -14,6 +14,7 @@ use prost_types::FileDescriptorSet;
 use tidelog_broker::config::AuthorizationMode;
 use tidelog_kafka::ApiKey;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
+use tidelog_proto::v1::queue_service_client::QueueServiceClient;
 use tidelog_proto::v1::transaction_service_client::TransactionServiceClient;
 use tidelog_proto::v1::{CreateUserRequest, ListGroupsRequest};
 use tidelog_types::acl::{AclOperation, ResourceType};
@@ -22,6 +23,8 @@ use super::guarded::{ADMIN, Guarded, Right, WRONG};
 use crate::cluster::eventually;
 
 const GROUP: &str = "billing";
+
+const QUEUE: &str = "jobs";
 
 /// A topic or group that doesn't exist, for the calls that would otherwise change the cluster.
 const ABSENT: &str = "absent";
@@ -146,6 +149,8 @@ async fn every_cell_is_as_documented_on_every_broker() {
     .await;
     let mut transactions = TransactionServiceClient::new(cluster.connect(1, ADMIN).await);
     transactions.init_transactions(grpc::init_transactions()).await.unwrap();
+    let mut queues = QueueServiceClient::new(cluster.connect(1, ADMIN).await);
+    queues.create_queue(grpc::create_queue(QUEUE)).await.unwrap();
     let rows: Vec<_> = grpc::rows().into_iter().chain(kafka::rows()).collect();
     let sets =
         rows.iter().flat_map(|row| row.insufficient().into_iter().chain([row.rights.clone()]));

@@ -17,6 +17,8 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 - A listing leaves out what the caller may not describe.
 - `Create` on the cluster allows creating any topic, and `IdempotentWrite` on the cluster allows getting a producer id.
 - Producing in a transaction also needs `Write` on the transactional id.
+- For a queue, the topic is the queue's topic, and the group is `queue.NAME`. `RedriveQueue` writes to the queue and reads its dead-letter queue. [Queues](queues.md#security) has the rules for dead-letter queues and existing topics, and the pages on [AMQP](amqp.md) and [SQS](sqs.md) list their operations.
+- A share group also needs `Read` on each topic that it consumes, or whose offsets it changes.
 - gRPC's `DescribeTopics` includes the topic's configs, because producers need them.
 - gRPC health checks and reflection, `/healthz` and `/readyz` need no credentials. `/metrics` needs `Describe` on the cluster, unless `security.anonymous_metrics` is set.
 ";
