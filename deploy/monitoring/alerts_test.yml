@@ -57,6 +57,39 @@ tests:
         alertname: TidelogTransactionOpen
         exp_alerts: []
 
+  # The queue "emails" has no worker and cannot write its dead letters. The queue "busy" has workers.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_queue_ready_records{job="tidelog",instance="a:8071",queue="emails",partition="0"}'
+        values: "7x20"
+      - series: 'tidelog_queue_leased_records{job="tidelog",instance="a:8071",queue="emails",partition="0"}'
+        values: "0x20"
+      - series: 'tidelog_queue_oldest_record_seconds{job="tidelog",instance="a:8071",queue="emails",partition="0"}'
+        values: "1000x20"
+      - series: 'tidelog_queue_dying_records{job="tidelog",instance="a:8071",queue="emails",partition="0"}'
+        values: "2x20"
+      - series: 'tidelog_queue_ready_records{job="tidelog",instance="a:8071",queue="busy",partition="0"}'
+        values: "7x20"
+      - series: 'tidelog_queue_leased_records{job="tidelog",instance="a:8071",queue="busy",partition="0"}'
+        values: "1x20"
+      - series: 'tidelog_queue_oldest_record_seconds{job="tidelog",instance="a:8071",queue="busy",partition="0"}'
+        values: "1000x20"
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: TidelogQueueUnattended
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, queue: emails}
+            exp_annotations:
+              summary: "Queue emails has 7 ready records, and no worker takes them"
+              act: "Start its workers. If it is a dead-letter queue, fix the cause and run tidelog queue redrive on its source."
+      - eval_time: 6m
+        alertname: TidelogDeadLettersStuck
+        exp_alerts:
+          - exp_labels: {severity: page, job: tidelog, queue: emails}
+            exp_annotations:
+              summary: "Queue emails cannot write 2 dead letters"
+              act: "Run tidelog queue describe emails for the reason. Create the target, or make room in it."
+
   # One partition changes its leader every minute, and another keeps its leader.
   - interval: 1m
     input_series:

@@ -87,6 +87,13 @@ spec:
           annotations:
             summary: "Records of {{ $labels.topic }} were deleted before group {{ $labels.group }} read them, in {{ $value }} partitions"
             act: "Reset the group's offsets with tidelog group seek, then raise retention.ms or add members."
+        - alert: TidelogTransactionOpen
+          # Lag counts only up to an open transaction, so the lag alert does not cover this.
+          expr: max by (job, topic, partition) (tidelog_partition_open_transaction_seconds) > 900
+          labels: {severity: page}
+          annotations:
+            summary: "A transaction has held back the consumers of {{ $labels.topic }}/{{ $labels.partition }} for {{ $value | humanizeDuration }}"
+            act: "Run tidelog transaction list --partition {{ $labels.topic }}/{{ $labels.partition }}. Restart its producer, or abort it."
         - alert: TidelogLagUnknown
           expr: max by (job) (tidelog_group_partitions_unknown) > 0
           for: 5m
@@ -94,6 +101,30 @@ spec:
           annotations:
             summary: "The lag of {{ $value }} partitions is unknown, so lag alerts do not cover them"
             act: "Check that their leaders are reachable, and that groups consume no more partitions than lag tracking allows (docs/limits.md)."
+
+    - name: tidelog-queues
+      rules:
+        - alert: TidelogQueueUnattended
+          # This also fires for a dead-letter queue that has records.
+          expr: sum by (job, queue_namespace, queue) (tidelog_queue_ready_records) > 0 and sum by (job, queue_namespace, queue) (max_over_time(tidelog_queue_leased_records[15m])) == 0 and max by (job, queue_namespace, queue) (tidelog_queue_oldest_record_seconds) > 900
+          for: 15m
+          labels: {severity: ticket}
+          annotations:
+            summary: "Queue {{ $labels.queue }} has {{ $value }} ready records, and no worker takes them"
+            act: "Start its workers. If it is a dead-letter queue, fix the cause and run tidelog queue redrive on its source."
+        - alert: TidelogDeadLettersStuck
+          expr: sum by (job, queue_namespace, queue) (tidelog_queue_dying_records) > 0
+          for: 5m
+          labels: {severity: page}
+          annotations:
+            summary: "Queue {{ $labels.queue }} cannot write {{ $value }} dead letters"
+            act: "Run tidelog queue describe {{ $labels.queue }} for the reason. Create the target, or make room in it."
+        - alert: TidelogQueueRecordsDeleted
+          expr: increase(tidelog_queue_trimmed_records_total[15m]) > 0
+          labels: {severity: page}
+          annotations:
+            summary: "Unfinished records of a queue were deleted on {{ $labels.instance }}"
+            act: "Find the queue with tidelog queue list, then raise its topic's retention or add workers."
 
     - name: tidelog-disks
       rules:
