@@ -102,6 +102,8 @@ pub(crate) struct History {
     pub(crate) viewed: Option<(u64, u64)>,
     /// The transactions, and the reads of their records.
     pub(crate) transactions: Recorder,
+    /// What the clients of the queue did.
+    pub(crate) queues: Figures,
     /// Cluster membership changes.
     pub(crate) changes: Changes,
     /// What the Kafka clients did.

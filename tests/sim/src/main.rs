@@ -9,8 +9,8 @@
 //!
 //! 1. `plan` derives the cluster, the workload and the fault schedule from the seed.
 //! 2. `simulation` advances all hosts in small steps of simulated time. Clients (`workload`,
-//!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `transactions`, `steward`,
-//!    `kafka`) record what they observe in the `history`. Between steps, `faults` injects faults and
+//!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `transactions`, `queues`,
+//!    `steward`, `kafka`) record what they observe in the `history`. Between steps, `faults` injects faults and
 //!    `observer` inspects the disks.
 //! 3. For the last third of the load all faults are healed, and the cluster must recover.
 //! 4. The `invariants` are checked against the history, the trace and the disks.
@@ -55,6 +55,8 @@ mod parts;
 mod plan;
 #[cfg(tokio_unstable)]
 mod producing;
+#[cfg(tokio_unstable)]
+mod queues;
 #[cfg(tokio_unstable)]
 mod range;
 #[cfg(tokio_unstable)]

@@ -89,6 +89,8 @@ pub(crate) struct Plan {
     pub(crate) trims: bool,
     /// Whether there are transactions.
     pub(crate) transactions: bool,
+    /// Whether there is a queue.
+    pub(crate) queues: bool,
     /// The maximum pause between a producer's rounds.
     pub(crate) pause_ms_max: u64,
     /// The interval between liveness probes of a peer.
@@ -144,6 +146,7 @@ impl Plan {
             lulls: sleep.percent(50),
             trims: sleep.percent(30),
             transactions: Dice::new(seed, "transactions").percent(40),
+            queues: Dice::new(seed, "queues").percent(40),
             latency_ms_max: dice.pick(&[2, 5, 20]),
             flush_ms_max: dice.pick(&[1, 5, 20]),
             heal,

@@ -64,6 +64,8 @@ pub(crate) struct Report {
     kafka: Figures,
     /// What the transactional clients did.
     transactions: Figures,
+    /// What the clients of the queue did.
+    queues: Figures,
     /// Whether a replica with a torn tail was still waiting for a wiped broker after healing.
     waited_for_wiped: bool,
     simulated: Duration,
@@ -86,6 +88,7 @@ impl Report {
     pub(crate) fn figures(&self) -> Figures {
         let mut figures = self.kafka.clone();
         figures.add(self.transactions.clone());
+        figures.add(self.queues.clone());
         // The report needs these figures even if no seed had Kafka clients.
         figures.count("Kafka records acked", 0);
         figures.count("Kafka records read", 0);
@@ -126,6 +129,9 @@ impl fmt::Display for Report {
         }
         if let Some(committed) = self.transactions.get("transactions committed") {
             write!(f, ", {committed} transactions committed")?;
+        }
+        if let Some(finished) = self.queues.get("jobs finished") {
+            write!(f, ", {finished} jobs finished")?;
         }
         if to_join + to_leave > 0 {
             let Changes { joined, called_off, drained, removed } = changes;
@@ -205,6 +211,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         worst_days: u64::from(comes),
         kafka: history.kafka.clone(),
         transactions: history.transactions.figures.clone(),
+        queues: history.queues.clone(),
         waited_for_wiped: plan.wipes()
             && trace.look(|text| torn_tail_wait::outlasted(plan.heal, text)),
         simulated: sim.elapsed(),
@@ -263,6 +270,9 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
         }
         if stage.plan.trims {
             clients.spawn_local(stage.clone().keep_ledger());
+        }
+        if stage.plan.queues {
+            clients.spawn_local(stage.clone().run_queues());
         }
         if stage.plan.transactions {
             clients.spawn_local(stage.clone().run_transactions());

@@ -151,7 +151,7 @@ impl Stage {
     }
 
     /// Polls `holds`. Reports `what` and returns false if it does not become true in time.
-    async fn eventually(
+    pub(crate) async fn eventually(
         &self,
         invariant: &'static str,
         what: &str,
