@@ -150,7 +150,8 @@ fn redrive_policy(text: &str) -> Result<(DeadLetterTarget, Option<u64>), Failure
     match (policy["deadLetterTargetArn"].as_str(), count) {
         (Some(arn), Some(_)) => Ok((DeadLetterTarget::Queue(name_in_arn(arn)?.to_owned()), count)),
         _ => Err(Failure::invalid(
-            "RedrivePolicy must be JSON with deadLetterTargetArn, and maxReceiveCount from 1 to 1000",
+            "RedrivePolicy must be JSON with deadLetterTargetArn, \
+             and maxReceiveCount from 1 to 1000",
         )),
     }
 }

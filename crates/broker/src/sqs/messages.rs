@@ -19,7 +19,7 @@ use super::attributes::{
 };
 use super::failure::Failure;
 use super::queues::is_identifier;
-use super::record::{self, Attributes, WireAttribute};
+use super::record::{self, Attributes, MessageIds, WireAttribute};
 use super::{Context, within};
 
 /// The most entries of a batch, and the most messages of a response.
@@ -85,7 +85,7 @@ struct Prepared {
 pub(super) async fn send(cx: &Context, request: NewMessage) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Send).await?;
     let prepared = prepare(cx, &queue, request);
-    enqueue(&queue, prepared).await.await
+    enqueue(&queue, cx.message_ids()?, prepared).await.await
 }
 
 pub(super) async fn send_batch(cx: &Context, request: Batch<NewMessage>) -> Result<Value, Failure> {
@@ -99,9 +99,9 @@ pub(super) async fn send_batch(cx: &Context, request: Batch<NewMessage>) -> Resu
             format!("the messages have more than {MESSAGE_BYTES_MAX} bytes"),
         ));
     }
-    let mut sends = Vec::new();
+    let (message_ids, mut sends) = (cx.message_ids()?, Vec::new());
     for message in prepared {
-        sends.push(enqueue(&queue, message).await);
+        sends.push(enqueue(&queue, message_ids, message).await);
     }
     Ok(batch_response(ids, join_all(sends).await))
 }
@@ -123,10 +123,10 @@ pub(super) async fn receive(cx: &Context, request: Receive) -> Result<Value, Fai
         u64::from_be_bytes(*TokenHash::of(&id).0.first_chunk().expect("a hash has 32 bytes"))
     });
     let system = [request.attribute_names, request.message_system_attribute_names].concat();
+    let (ids, own) = (cx.message_ids()?, &request.message_attribute_names);
     let messages = queue.receive(options).await?.into_iter();
-    let messages: Vec<_> = messages
-        .map(|it| record::to_message(queue.queue(), it, &system, &request.message_attribute_names))
-        .collect();
+    let messages: Vec<_> =
+        messages.map(|it| record::to_message(queue.queue(), ids, it, &system, own)).collect();
     Ok(if messages.is_empty() { json!({}) } else { json!({"Messages": messages}) })
 }
 
@@ -203,6 +203,7 @@ fn visibility_ms(seconds: Option<i64>) -> Result<Option<u64>, Failure> {
 /// Queues a message, and returns a future of its response.
 async fn enqueue(
     queue: &QueueHandle,
+    ids: MessageIds,
     message: Result<Prepared, Failure>,
 ) -> impl Future<Output = Result<Value, Failure>> + use<> {
     let queued = match message {
@@ -213,7 +214,7 @@ async fn enqueue(
     async move {
         let (sent, mut response) = queued?;
         let (partition, offset) = sent.await?;
-        response["MessageId"] = record::message_id(id, partition, offset).into();
+        response["MessageId"] = ids.at(id, partition, offset).into();
         if is_fifo {
             response["SequenceNumber"] = record::sequence_number(offset).into();
         }
@@ -283,7 +284,8 @@ fn address(queue: &QueueHandle, message: &NewMessage, record: &mut Record) -> Re
     };
     if !group.iter().chain(given).all(is_valid) {
         return Err(Failure::invalid(
-            "a MessageGroupId or MessageDeduplicationId has 1 to 128 letters, digits or punctuation marks",
+            "a MessageGroupId or MessageDeduplicationId has 1 to 128 letters, digits \
+             or punctuation marks",
         ));
     }
     record.key = group.clone().map(Into::into);
@@ -358,7 +360,12 @@ fn batch_response(ids: Vec<String>, results: Vec<Result<Value, Failure>>) -> Val
                 successful.push(entry);
             }
             Err(Failure { status, kind, message }) => {
-                failed.push(json!({"Id": id, "SenderFault": status.is_client_error(), "Code": kind, "Message": message}));
+                failed.push(json!({
+                    "Id": id,
+                    "SenderFault": status.is_client_error(),
+                    "Code": kind,
+                    "Message": message,
+                }));
             }
         }
     }

@@ -1,12 +1,12 @@
 //! The front end for Amazon SQS clients: AWS's JSON 1.0 protocol over HTTP/1.1. `docs/sqs.md` lists
 //! its differences from SQS.
 //!
-//! This module reads a request, authenticates its client and passes it to the handler of its action.
-//! `queues`, `messages` and `move_tasks` have the handlers, `attributes` maps a queue's attributes to
-//! its settings, and `record` maps a message to a record.
+//! This module reads a request, authenticates its client and passes it to the handler of its
+//! action. `queues`, `messages` and `move_tasks` have the handlers, `attributes` maps a queue's
+//! attributes to its settings, and `record` maps a message to a record.
 //!
-//! A message's visibility timeout is a lease without a connection, and its receipt handle names that
-//! lease.
+//! A message's visibility timeout is a lease without a connection, and its receipt handle names
+//! that lease.
 
 mod attributes;
 mod failure;
@@ -18,6 +18,7 @@ mod record;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +26,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -37,6 +39,7 @@ use tracing::debug;
 
 use self::failure::Failure;
 pub(crate) use self::move_tasks::MoveTasks;
+use self::record::MessageIds;
 use crate::listener::Accepted;
 
 /// The account and the region in queue URLs and ARNs. Clients expect both, but Tidelog has neither.
@@ -48,6 +51,9 @@ const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// How long a connection may wait for its next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How long the broker reads the rest of a request that it has refused.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a handler knows about a request apart from its body.
 struct Context {
@@ -99,24 +105,31 @@ pub(crate) async fn serve(core: Arc<Core>, move_tasks: MoveTasks, accepted: Acce
 
 impl Connection {
     async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        let response = Response::builder().header(CONTENT_TYPE, "application/x-amz-json-1.0");
-        let (response, body) = match self.call(request).await {
+        let response = Response::builder()
+            .header(CONTENT_TYPE, "application/x-amz-json-1.0")
+            .header("x-amzn-requestid", self.request_id());
+        let (head, mut incoming) = request.into_parts();
+        let (response, body) = match self.call(&head, &mut incoming).await {
             Ok(body) => (response.status(StatusCode::OK), body),
             Err(failure) => {
-                let body = json!({"__type": format!("com.amazonaws.sqs#{}", failure.kind), "message": failure.message});
-                (
-                    response
-                        .status(failure.status)
-                        .header("x-amzn-query-error", failure.query_error()),
-                    body,
-                )
+                discard(&mut incoming).await;
+                let response = response.header("x-amzn-query-error", failure.query_error());
+                let kind = format!("com.amazonaws.sqs#{}", failure.kind);
+                let body = json!({"__type": kind, "message": failure.message});
+                (response.status(failure.status), body)
             }
         };
-        response.body(body.to_string().into()).expect("the headers are constants")
+        response.body(body.to_string().into()).expect("the headers are ASCII")
     }
 
-    async fn call(&self, request: Request<Incoming>) -> Result<Value, Failure> {
-        let (head, body) = request.into_parts();
+    /// Applications log this id, and some fail without it.
+    fn request_id(&self) -> String {
+        static REQUESTS: AtomicU64 = AtomicU64::new(0);
+        let broker = self.core.config().broker_id.unwrap_or_default();
+        format!("{broker}-{}-{}", self.core.now().0, REQUESTS.fetch_add(1, Ordering::Relaxed))
+    }
+
+    async fn call(&self, head: &Parts, body: &mut Incoming) -> Result<Value, Failure> {
         let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
         let action = text("x-amz-target").and_then(|target| target.strip_prefix("AmazonSQS."));
         let Some(action) = action.filter(|_| head.method == Method::POST) else {
@@ -141,7 +154,7 @@ impl Connection {
         dispatch(&cx, action, &body)?.await
     }
 
-    async fn read(&self, mut body: Incoming) -> Result<(Vec<u8>, Reservation), Failure> {
+    async fn read(&self, body: &mut Incoming) -> Result<(Vec<u8>, Reservation), Failure> {
         let (mut bytes, mut memory) = (Vec::new(), self.core.receive_budget().empty());
         while let Some(frame) = body.frame().await {
             let data = frame
@@ -162,6 +175,13 @@ impl Connection {
     }
 }
 
+/// Reads the rest of a refused request. If the broker closed the connection while the client is
+/// still writing, the client could see a broken pipe instead of the error, and would retry.
+async fn discard(body: &mut Incoming) {
+    let read = async { while let Some(Ok(_)) = body.frame().await {} };
+    let _ = timeout(DISCARD_TIMEOUT, read).await;
+}
+
 /// The session token is an API token or a JWT. The request's signature is not checked: that would
 /// need the secret itself, and the cluster stores only hashes.
 fn credentials(headers: &HeaderMap) -> Option<Result<Credentials, tidelog_auth::Rejected>> {
@@ -178,7 +198,9 @@ fn dispatch<'a>(
         ($($action:literal => $handler:path,)*) => {
             match action {
                 $($action => Ok($handler(cx, serde_json::from_slice(body)?).boxed()),)*
-                "AddPermission" | "RemovePermission" => Err(Failure::unsupported(&format!("{action}: use ACLs"))),
+                "AddPermission" | "RemovePermission" => {
+                    Err(Failure::unsupported(&format!("{action}: use ACLs")))
+                }
                 _ => Err(Failure::new("InvalidAction", format!("unknown action {action:.100}"))),
             }
         };
@@ -213,6 +235,10 @@ impl Context {
     async fn open(&self, url: &str, access: Access) -> Result<QueueHandle, Failure> {
         let name = url.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
         Ok(self.queues.open(&QualifiedName::new("", &format!("{name:.256}")), access).await?)
+    }
+
+    fn message_ids(&self) -> Result<MessageIds, Failure> {
+        Ok(MessageIds::new(&self.queues.session().cluster_id()?))
     }
 
     fn url(&self, queue: &QueueHandle) -> String {

@@ -1,7 +1,7 @@
 //! Message move tasks, which redrive a dead-letter queue in the background.
 //!
-//! A task runs on the broker that was asked to start it, and only that broker knows it. If the broker
-//! stops, the remaining messages stay in the dead-letter queue.
+//! A task runs on the broker that was asked to start it, and only that broker knows it. If the
+//! broker stops, the remaining messages stay in the dead-letter queue.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,7 @@
 //! Converts between SQS messages and records.
 //!
-//! The body is the record's value, the message group its key, and each attribute a header. The types
-//! other than `String` are listed in one more header.
+//! The body is the record's value, the message group its key, and each attribute a header. The
+//! types other than `String` are listed in one more header.
 
 use std::collections::BTreeMap;
 
@@ -154,9 +154,37 @@ impl WireAttribute {
     }
 }
 
+/// Makes message ids. An id is the message's position, written like a UUID, so a repeated message
+/// gets the first id.
+///
+/// The cluster id is mixed in. Applications skip the ids that they have handled, and would
+/// otherwise skip the first messages of a new cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct MessageIds(u64);
+
+impl MessageIds {
+    pub(super) fn new(cluster_id: &str) -> Self {
+        Self(u128::from_be_bytes(md5::compute(cluster_id).0) as u64)
+    }
+
+    pub(super) fn at(self, queue: QueueId, partition: u32, offset: i64) -> String {
+        let digits = format!("{:012x}{partition:04x}{offset:016x}", (self.0 ^ queue.0) % (1 << 48));
+        [0..8, 8..12, 12..16, 16..20, 20..32].map(|range| &digits[range]).join("-")
+    }
+
+    /// A dead letter keeps the id of its message.
+    fn of_dead_letter(self, record: &Record) -> Option<String> {
+        let queue = QueueId::new(text_header(record, queue::DEAD_LETTER_QUEUE_ID)?.parse().ok()?);
+        let partition: u16 = text_header(record, queue::DEAD_LETTER_PARTITION)?.parse().ok()?;
+        let offset = text_header(record, queue::DEAD_LETTER_OFFSET)?.parse().ok()?;
+        Some(self.at(queue, partition.into(), offset))
+    }
+}
+
 /// Builds a message of a `ReceiveMessage` response, with the attributes that the client selects.
 pub(super) fn to_message(
     queue: &Queue,
+    ids: MessageIds,
     delivery: QueueDelivery,
     system: &[String],
     own: &[String],
@@ -173,9 +201,11 @@ pub(super) fn to_message(
             BASE64.encode(binary.as_bytes())
         },
     );
+    let Receipt { partition, offset, lease_id } = receipt;
+    let id = ids.of_dead_letter(&record).unwrap_or_else(|| ids.at(queue.id, partition, offset));
     let mut message = json!({
-        "MessageId": original_id(&record).unwrap_or_else(|| message_id(queue.id, receipt.partition, receipt.offset)),
-        "ReceiptHandle": format!("{:x}-{:x}-{:x}-{:x}", queue.id.0, receipt.partition, receipt.offset, receipt.lease_id),
+        "MessageId": id,
+        "ReceiptHandle": format!("{:x}-{partition:x}-{offset:x}-{lease_id:x}", queue.id.0),
         "MD5OfBody": digest(body.as_bytes()),
         "Body": body,
     });
@@ -207,25 +237,8 @@ pub(super) fn parse_receipt(handle: &str, queue: &Queue) -> Result<Receipt, Fail
     })
 }
 
-/// A message's id is its position, written like a UUID. A repeated message thus gets the first id.
-pub(super) fn message_id(queue: QueueId, partition: u32, offset: i64) -> String {
-    let digits = format!("{:012x}{partition:04x}{offset:016x}", queue.0 % (1 << 48));
-    [0..8, 8..12, 12..16, 16..20, 20..32].map(|range| &digits[range]).join("-")
-}
-
 pub(super) fn digest(bytes: &[u8]) -> String {
     format!("{:x}", md5::compute(bytes))
-}
-
-/// A dead letter keeps the id of its message.
-fn original_id(record: &Record) -> Option<String> {
-    let queue = QueueId::new(text_header(record, queue::DEAD_LETTER_QUEUE_ID)?.parse().ok()?);
-    let partition: u16 = text_header(record, queue::DEAD_LETTER_PARTITION)?.parse().ok()?;
-    Some(message_id(
-        queue,
-        partition.into(),
-        text_header(record, queue::DEAD_LETTER_OFFSET)?.parse().ok()?,
-    ))
 }
 
 fn system_attributes(

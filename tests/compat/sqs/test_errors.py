@@ -1,0 +1,148 @@
+"""Invalid parameters, refused features and malformed requests."""
+
+import json
+from contextlib import closing
+from http.client import HTTPConnection
+from typing import Any
+
+import pytest
+from harness.clusters import Tidelog
+from harness.processes import TIMEOUT_S
+from harness.rdkafka import unique
+
+from .clients import Queue, bodies, fails
+
+pytestmark = pytest.mark.tidelog_only
+
+INVALID = "InvalidParameterValue"
+UNSUPPORTED = "UnsupportedOperation"
+
+
+def message(name: str = "a", **attribute: object) -> dict[str, object]:
+    value = {"DataType": "String", "StringValue": "text", **attribute}
+    return {"MessageBody": "x", "MessageAttributes": {name: value}}
+
+
+def entries(*ids: str, body: str = "x") -> dict[str, object]:
+    return {"Entries": [{"Id": it, "MessageBody": body} for it in ids]}
+
+
+def attribute(name: str, value: str) -> dict[str, object]:
+    return {"Attributes": {name: value}}
+
+
+def policy(target: str, count: int = 1) -> dict[str, object]:
+    fields = {"deadLetterTargetArn": target, "maxReceiveCount": count}
+    return attribute("RedrivePolicy", json.dumps(fields))
+
+
+@pytest.fixture(scope="module")
+def queue(sqs: Any) -> Queue:
+    return Queue(sqs)
+
+
+@pytest.fixture(scope="module")
+def fifo(sqs: Any) -> Queue:
+    return Queue(sqs, FifoQueue="true")
+
+
+@pytest.mark.parametrize(
+    ("action", "parameters", "error"),
+    [
+        ("send_message", {}, "MissingParameter"),
+        ("send_message", {"MessageBody": ""}, "MissingParameter"),
+        ("send_message", {"MessageBody": "\ufffe"}, "InvalidMessageContents"),
+        ("send_message", {"MessageBody": "\ud800"}, INVALID),
+        ("send_message", {"MessageBody": "x", "DelaySeconds": 901}, INVALID),
+        ("send_message", {"MessageBody": "x", "DelaySeconds": -1}, INVALID),
+        ("send_message", {"MessageBody": "x", "MessageDeduplicationId": "id"}, INVALID),
+        ("send_message", message("with space"), INVALID),
+        ("send_message", message("tidelog-deliver-at"), INVALID),
+        ("send_message", message(DataType="Number"), INVALID),
+        ("send_message", message(DataType="Date"), INVALID),
+        ("send_message", message(StringValue=""), INVALID),
+        ("send_message", message(StringListValues=["a"]), INVALID),
+        ("send_message_batch", entries(), "EmptyBatchRequest"),
+        ("send_message_batch", entries(*"abcdefghijk"), "TooManyEntriesInBatchRequest"),
+        ("send_message_batch", entries("a", "a"), "BatchEntryIdsNotDistinct"),
+        ("send_message_batch", entries("a b"), "InvalidBatchEntryId"),
+        ("send_message_batch", entries("a", "b", body="x" * 600_000), "BatchRequestTooLong"),
+        ("receive_message", {"MaxNumberOfMessages": 0}, INVALID),
+        ("receive_message", {"MaxNumberOfMessages": 11}, INVALID),
+        ("receive_message", {"WaitTimeSeconds": 21}, INVALID),
+        ("receive_message", {"VisibilityTimeout": 43_201}, INVALID),
+        ("delete_message", {"ReceiptHandle": "0-0-0-0"}, "ReceiptHandleIsInvalid"),
+        ("change_message_visibility", {"ReceiptHandle": "x"}, "MissingParameter"),
+        ("get_queue_attributes", {"AttributeNames": ["Colour"]}, "InvalidAttributeName"),
+        ("set_queue_attributes", attribute("Colour", "red"), "InvalidAttributeName"),
+        ("set_queue_attributes", attribute("DelaySeconds", "soon"), "InvalidAttributeValue"),
+        ("set_queue_attributes", attribute("FifoQueue", "true"), "InvalidAttributeValue"),
+        ("set_queue_attributes", attribute("RedrivePolicy", "{"), INVALID),
+        ("set_queue_attributes", policy("arn:aws:sqs:us-east-1:0:missing"), INVALID),
+        ("set_queue_attributes", policy("arn:aws:sns:us-east-1:0:topic"), INVALID),
+        ("tag_queue", {"Tags": {"large": "x" * 1_000_000}}, INVALID),
+        ("set_queue_attributes", attribute("Policy", '{"Statement": []}'), UNSUPPORTED),
+        ("set_queue_attributes", attribute("RedriveAllowPolicy", "{}"), UNSUPPORTED),
+        ("set_queue_attributes", attribute("KmsMasterKeyId", "key"), UNSUPPORTED),
+        ("set_queue_attributes", attribute("KmsDataKeyReusePeriodSeconds", "60"), UNSUPPORTED),
+        ("set_queue_attributes", attribute("SqsManagedSseEnabled", "true"), UNSUPPORTED),
+        ("add_permission", {"Label": "a", "AWSAccountIds": ["0"], "Actions": ["*"]}, UNSUPPORTED),
+        ("remove_permission", {"Label": "a"}, UNSUPPORTED),
+    ],
+)
+def test_a_bad_call_changes_nothing(
+    queue: Queue, action: str, parameters: dict[str, object], error: str
+) -> None:
+    before = queue.attributes()
+    with fails(error):
+        queue.call(action, **parameters)
+    assert queue.attributes() == before
+
+
+def test_bad_queues_are_not_created(sqs: Any, fifo: Queue) -> None:
+    name = unique("queue")
+    for bad in (f"{name}.jobs", f"{name} jobs", name.ljust(81, "x"), f"{name}.fifo"):
+        with fails(INVALID):
+            Queue(sqs, bad)
+    with fails("InvalidAttributeValue", ".fifo"):
+        Queue(sqs, name, FifoQueue="true")
+    with fails(INVALID, "both be FIFO"):
+        Queue(sqs, name, RedrivePolicy=fifo.as_target(1))
+    assert "QueueUrls" not in sqs.list_queues(QueueNamePrefix=name)
+    with fails(INVALID, "its own dead-letter queue"):
+        fifo.call("set_queue_attributes", **policy(fifo.arn))
+
+
+def test_fifo_messages_need_their_ids(fifo: Queue) -> None:
+    with fails("MissingParameter", "MessageGroupId"):
+        fifo.send("x", MessageDeduplicationId="id")
+    with fails(INVALID, "MessageDeduplicationId"):
+        fifo.send("x", MessageGroupId="group")
+    with fails(INVALID, "DelaySeconds"):
+        fifo.send("x", MessageGroupId="group", MessageDeduplicationId="id", DelaySeconds=1)
+
+
+def test_odd_urls_name_no_queue(sqs: Any) -> None:
+    for url in ("", "/", "http://127.0.0.1/0/\u00e9\0", "x" * 100_000):
+        with fails("QueueDoesNotExist"):
+            sqs.send_message(QueueUrl=url, MessageBody="x")
+
+
+def test_malformed_requests_get_errors(cluster: Tidelog, sqs: Any) -> None:
+    def post(target: str | None, body: bytes) -> tuple[int, str]:
+        address = cluster.listeners["sqs"][1]
+        with closing(HTTPConnection(address, timeout=TIMEOUT_S)) as connection:
+            connection.request("POST", "/", body, {"X-Amz-Target": target} if target else {})
+            response = connection.getresponse()
+            return response.status, json.load(response)["__type"].partition("#")[2]
+
+    assert post(None, b"Action=ListQueues") == (400, UNSUPPORTED)
+    assert post("AmazonSQS.Fly", b"{}") == (400, "InvalidAction")
+    nested = b'{"MessageAttributes": {"a": {"StringListValues": ' + b"[" * 100_000
+    for body in (b"", b"{", b"null", b"\xff", b'{"MessageBody": 1}', b'{"Colour": 1}', nested):
+        assert post("AmazonSQS.SendMessage", body) == (400, INVALID), body[:20]
+    # Unlike boto3, this client reads the response only if it could write the whole request.
+    assert post("AmazonSQS.SendMessage", b" " * 20 * 2**20) == (413, INVALID)
+    queue = Queue(sqs)
+    queue.send("still up")
+    assert bodies(queue.receive()) == ["still up"]
