@@ -128,8 +128,19 @@ fn kafka_protocol_reads_and_writes_the_same_bytes() {
     };
     use kafka_protocol::protocol::Decodable;
 
+    const NEWER: [(ApiKey, i16); 3] = [
+        (ApiKey::ShareFetch, 2),
+        (ApiKey::ShareAcknowledge, 2),
+        (ApiKey::DescribeShareGroupOffsets, 1),
+    ];
+
     for Exchange { api, version, mut request, mut response, .. } in ApiKey::exchanges() {
         let key = theirs::ApiKey::try_from(api.number()).unwrap();
+        // The crate's definitions are those of Kafka 4.1. tests/compat covers the later versions.
+        if version > key.valid_versions().max {
+            assert!(NEWER.contains(&(api, version)), "{api} {version} is not compared");
+            continue;
+        }
         let header =
             RequestHeader::decode(&mut request, key.request_header_version(version)).unwrap();
         assert_eq!(header.client_id.as_deref(), Some("client"), "{api} {version}");

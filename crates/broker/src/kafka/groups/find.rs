@@ -24,7 +24,7 @@ pub(in crate::kafka) async fn find_coordinator(
         _ => reject(
             keys,
             code::UNSUPPORTED_VERSION,
-            "Tidelog has coordinators only for consumer groups and transactions",
+            "Tidelog has coordinators only for groups and transactions",
         ),
     };
     match coordinators.pop_if(|_| cx.version < 4) {

@@ -266,7 +266,8 @@ fn by_topic<T>(
 
 fn refusal(cx: &Context, error: Error) -> Refusal {
     match error.error_code() {
-        // The queue was just deleted. The client's next request creates it again if it should exist.
+        // The queue was just deleted. The client's next request creates it again if it should
+        // exist.
         Ok(ErrorCode::ResourceNotFound) => (code::NOT_LEADER_OR_FOLLOWER, error.message),
         _ => (unless_outdated(&cx.core, read_code(&error)), error.message),
     }

@@ -3,12 +3,13 @@
 use tidelog_core::Error;
 use tidelog_core::auth::{Operation, Resource};
 use tidelog_core::queues::share_groups::{HEARTBEAT_INTERVAL, Member};
-use tidelog_kafka::Uuid;
 use tidelog_kafka::messages::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse, consumer_group_describe, share_group_describe as describe,
     share_group_heartbeat as heartbeat,
 };
+use tidelog_kafka::{Uuid, code};
+use tidelog_types::ErrorCode;
 
 use crate::kafka::Context;
 use crate::kafka::groups::{distinct, error_code, operation_bits};
@@ -47,7 +48,13 @@ pub(in crate::kafka) async fn share_group_heartbeat(
             }
         }
         Err(error) => ShareGroupHeartbeatResponse {
-            error_code: error_code(&error),
+            error_code: match error.error_code() {
+                // A subscribed topic was deleted during the call. The member must retry, not fail.
+                Ok(ErrorCode::ResourceNotFound | ErrorCode::UnknownTopicOrPartition) => {
+                    code::COORDINATOR_LOAD_IN_PROGRESS
+                }
+                _ => error_code(&error),
+            },
             error_message: Some(error.message),
             ..Default::default()
         },

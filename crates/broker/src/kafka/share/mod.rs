@@ -1,7 +1,8 @@
 //! The APIs of share groups (KIP-932). `tidelog_core::queues::share_groups` maps them to queues.
 //!
-//! Any broker serves `ShareFetch` for any partition, so a client is never redirected. A share session
-//! belongs to its connection, and remembers the receipts of the records that it has acquired.
+//! Any broker serves `ShareFetch` for any partition, so a client is never redirected. A share
+//! session belongs to its connection, and remembers the receipts of the records that it has
+//! acquired.
 
 mod fetch;
 mod groups;

@@ -51,7 +51,8 @@ struct Acquired {
 }
 
 impl SessionSlot {
-    /// Takes the session that a request continues, or opens one. Return it with [`SessionSlot::put`].
+    /// Takes the session that a request continues, or opens one. Return it with
+    /// [`SessionSlot::put`].
     pub(super) fn take(
         &self,
         group: &str,

@@ -1,0 +1,132 @@
+"""Share groups (KIP-932), with librdkafka, the Java client and Kafka's tools."""
+
+import re
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+from confluent_kafka import AcknowledgeType, Message, ShareConsumer
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
+from harness.clusters import Cluster
+from harness.installed import Installed
+from harness.processes import TIMEOUT_S, Command, run, wait_until
+from harness.rdkafka import Rdkafka, result, to_record
+from harness.records import numbered, varied
+
+JAVA = Path(__file__).parent / "java"
+SOURCE = JAVA / "share/ShareScenarios.java"
+
+
+@pytest.fixture(scope="module")
+def java(installed: Installed, tmp_path_factory: pytest.TempPathFactory) -> Command:
+    """Compiles the scenarios. `install` can't, because it compiles against Kafka 3."""
+    *command, path = installed.java("kafka4", "clients")
+    classes = tmp_path_factory.mktemp("classes")
+    checks = ["-proc:none", "-Xlint:all,-path,-classfile", "-Werror"]
+    run(["javac", "-J-XX:TieredStopAtLevel=1", *checks, "-cp", path, "-d", classes, SOURCE])
+    return [*command, f"{path}:{classes}"]
+
+
+def start_at_earliest(rdkafka: Rdkafka, group: str) -> None:
+    name = "share.auto.offset.reset"
+    entry = ConfigEntry(name, "earliest", incremental_operation=AlterConfigOpType.SET)
+    resource = ConfigResource("group", group, incremental_configs=[entry])
+    result(rdkafka.admin.incremental_alter_configs([resource]))
+
+
+@contextmanager
+def share_consumer(bootstrap: str, group: str, *topics: str) -> Iterator[ShareConsumer]:
+    config = {"bootstrap.servers": bootstrap, "group.id": group, "check.crcs": True}
+    with ShareConsumer({**config, "share.acknowledgement.mode": "explicit"}) as consumer:
+        consumer.subscribe(list(topics))
+        yield consumer
+
+
+def settle(consumer: ShareConsumer, count: int, verdict: AcknowledgeType) -> list[Message]:
+    """Receives at least `count` records, and commits the verdict on each."""
+    messages: list[Message] = []
+
+    def is_complete() -> bool:
+        for message in consumer.poll(0.1):
+            consumer.acknowledge(message, verdict)
+            messages.append(message)
+        assert not any(consumer.commit_sync(TIMEOUT_S).values())
+        return len(messages) >= count
+
+    wait_until(is_complete, f"{count} records")
+    return messages
+
+
+def test_records_arrive_unchanged_and_return_when_released(
+    rdkafka: Rdkafka, topic: str, group: str
+) -> None:
+    start_at_earliest(rdkafka, group)
+    records = varied()
+    rdkafka.produce(topic, records, compression_type="zstd")
+    with share_consumer(rdkafka.bootstrap, group, topic) as consumer:
+        accepted = settle(consumer, len(records), AcknowledgeType.ACCEPT)
+        assert [to_record(message) for message in accepted] == records
+        rdkafka.produce(topic, numbered(1, start=len(records)))
+        messages = settle(consumer, 2, AcknowledgeType.RELEASE)
+        messages += settle(consumer, 1, AcknowledgeType.REJECT)
+        deliveries = [(message.offset(), message.delivery_count()) for message in messages]
+        assert deliveries == [(len(records), count) for count in (1, 2, 3)]
+
+
+@pytest.mark.slow
+def test_one_consumer_drains_all_partitions_of_two_topics(rdkafka: Rdkafka, group: str) -> None:
+    start_at_earliest(rdkafka, group)
+    topics = [rdkafka.create_topic(partitions=4) for _ in range(2)]
+    partitions = [(topic, partition) for topic in topics for partition in range(4)]
+    for topic, partition in partitions:
+        rdkafka.produce(topic, numbered(100), partition)
+    with share_consumer(rdkafka.bootstrap, group, *topics) as consumer:
+        messages = settle(consumer, 800, AcknowledgeType.ACCEPT)
+    positions = sorted((it.topic(), it.partition(), it.offset()) for it in messages)
+    assert positions == sorted((*it, offset) for it in partitions for offset in range(100))
+
+
+@pytest.mark.slow
+def test_accepted_records_stay_finished_when_brokers_die(own_cluster: Cluster, group: str) -> None:
+    with closing(Rdkafka(own_cluster.bootstrap)) as rdkafka:
+        topic = rdkafka.create_topic()
+        start_at_earliest(rdkafka, group)
+        with share_consumer(own_cluster.bootstrap, group, topic) as consumer:
+            # Whichever brokers lead the partition and the coordinator, they are killed in turn.
+            for broker in own_cluster.ids:
+                own_cluster.brokers[broker].kill()
+                reports = rdkafka.produce(topic, numbered(10))
+                messages = settle(consumer, 10, AcknowledgeType.ACCEPT)
+                assert sorted(it.offset() for it in messages) == [it.offset() for it in reports]
+                own_cluster.start(broker)
+                own_cluster.wait_until_healthy()
+
+
+@pytest.mark.jvm
+@pytest.mark.parametrize("scenario", re.findall(r"public void (\w+)\(\)", SOURCE.read_text()))
+def test_java(java: Command, cluster: Cluster, topic: str, group: str, scenario: str) -> None:
+    run([*java, "ShareScenarios", scenario, cluster.bootstrap, topic, group])
+
+
+@pytest.mark.jvm
+def test_tools(installed: Installed, rdkafka: Rdkafka, topic: str, group: str) -> None:
+    def tool(main: str, line: str) -> str:
+        command = [*installed.java("kafka4"), f"org.apache.kafka.tools.{main}", *line.split()]
+        done = run([*command, "--bootstrap-server", rdkafka.bootstrap])
+        # Several tools print an exception and then exit with 0.
+        assert "Exception" not in done.stdout + done.stderr, done.stdout + done.stderr
+        return re.sub(r"[ \t]+", " ", done.stdout)
+
+    configs = f"--entity-type groups --entity-name {group}"
+    tool("ConfigCommand", f"{configs} --alter --add-config share.auto.offset.reset=earliest")
+    rdkafka.produce(topic, numbered(3))
+    options = f"--topic {topic} --group {group} --max-messages 3"
+    assert "value-2" in tool("consumer.ConsoleShareConsumer", options)
+    assert "share.auto.offset.reset=earliest" in tool("ConfigCommand", f"{configs} --describe")
+
+    groups = "consumer.group.ShareGroupCommand"
+    assert group in tool(groups, "--list").split()
+    tool(groups, f"--group {group} --reset-offsets --topic {topic} --to-earliest --execute")
+    assert f"{group} {topic} 0 0 " in tool(groups, f"--group {group} --describe")
+    assert "successful" in tool(groups, f"--group {group} --delete")
