@@ -16,6 +16,7 @@ mod metadata_scripts;
 mod model;
 mod partition_scripts;
 mod plan;
+mod queues;
 mod removal_times;
 mod security;
 mod transactions;
