@@ -77,6 +77,18 @@ values! {
 }
 
 impl Table {
+    /// Decodes a table that lacks the size in front of its fields.
+    ///
+    /// # Errors
+    /// If the bytes are malformed.
+    pub fn decode_fields(bytes: Bytes) -> Result<Self, DecodeError> {
+        let (mut from, mut fields) = (Reader::new(bytes, 1), Vec::new());
+        while !from.rest.is_empty() {
+            fields.push((from.read()?, from.read()?));
+        }
+        Ok(Self(fields))
+    }
+
     /// The first value called `name`.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Value> {

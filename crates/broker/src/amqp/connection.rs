@@ -50,7 +50,8 @@ pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
     let mut frames = Frames::new(reading);
     let serve = async {
         let ended = run(&core, &authenticator, &mut frames, &outbox).await;
-        debug!(peer = peer.map(tracing::field::display), ?ended, "closing an AMQP connection");
+        let (peer, reason) = (peer.map(tracing::field::display), ended.reason());
+        debug!(peer, reason, "closing an AMQP connection");
         say_goodbye(ended, &mut frames, &outbox).await;
     };
     // After a write error, reading fails too. `serve` then finishes the pending publishes and acks.
@@ -84,6 +85,11 @@ async fn run(
         Err(_) => return Ended::Broken("the handshake timed out".to_owned()),
     };
     let Err(ended) = connection.handle_events(frames).await;
+    // A stopping broker soon drops the socket, so it tells the client why before it cleans up.
+    if let (Ended::Fault(fault), true) = (&ended, core.is_stopping()) {
+        outbox.push(0, &fault.clone().into_close(0));
+        outbox.close();
+    }
     match (connection.close().await, ended) {
         (Some(lost), Ended::ByClient) => {
             Ended::Fault(Fault { code: ReplyCode::InternalError, ..lost })

@@ -24,6 +24,15 @@ pub(super) enum Ended {
     Broken(String),
 }
 
+impl Ended {
+    pub(super) fn reason(&self) -> &str {
+        match self {
+            Self::ByClient => "the client closed it",
+            Self::Fault(Fault { text, .. }) | Self::Broken(text) => text,
+        }
+    }
+}
+
 impl Fault {
     pub(super) fn new(code: ReplyCode, text: impl Into<String>) -> Self {
         Self { code, text: text.into(), cause: (0, 0) }

@@ -96,7 +96,7 @@ fn start() -> Method {
         ("product", "Tidelog".into()),
         ("version", env!("CARGO_PKG_VERSION").into()),
     ];
-    let (mechanisms, locales) = ("PLAIN EXTERNAL ANONYMOUS".into(), "en_US".into());
+    let (mechanisms, locales) = ("PLAIN AMQPLAIN EXTERNAL ANONYMOUS".into(), "en_US".into());
     Method::ConnectionStart {
         major: 0,
         minor: 9,
@@ -114,6 +114,7 @@ async fn login(
 ) -> Result<Session, Fault> {
     let credentials = match mechanism {
         "PLAIN" => Some(Credentials::from_plain(response)),
+        "AMQPLAIN" => Some(Credentials::from_plain(&to_plain(response).unwrap_or_default())),
         "EXTERNAL" | "ANONYMOUS" => None,
         _ => {
             let text = format!("mechanism {mechanism:?} is not supported: use PLAIN or EXTERNAL");
@@ -123,6 +124,13 @@ async fn login(
     let name =
         ["connection_name", "product"].into_iter().find_map(|key| client.get(key)?.as_text());
     Ok(authenticator.login(credentials, &format!("{:.255}", name.unwrap_or_default())).await?)
+}
+
+/// Converts an AMQPLAIN response to a PLAIN one. Some clients use AMQPLAIN whatever the broker offers.
+fn to_plain(response: &[u8]) -> Option<Vec<u8>> {
+    let fields = Table::decode_fields(response.to_vec().into()).ok()?;
+    let (user, password) = (fields.get("LOGIN")?.as_text()?, fields.get("PASSWORD")?.as_text()?);
+    Some(format!("\0{user}\0{password}").into_bytes())
 }
 
 /// 0 means that the client has no limit of its own.

@@ -123,7 +123,7 @@ impl Outbox {
         self.change(|state| state.acks.push(held));
     }
 
-    /// Makes the writer end after the frames that it has.
+    /// Makes the writer end after the frames that it has. Later frames are dropped.
     pub(super) fn close(&self) {
         self.change(|state| state.is_closed = true);
     }
@@ -172,7 +172,11 @@ impl Outbox {
     }
 
     fn change(&self, change: impl FnOnce(&mut Unwritten)) {
-        change(&mut self.state.locked());
+        let mut state = self.state.locked();
+        if !state.is_closed {
+            change(&mut state);
+        }
+        drop(state);
         self.filled.notify_one();
     }
 }
