@@ -13,16 +13,21 @@ from harness.tools import write_scripts
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--against", choices=["tidelog", "kafka"], default="tidelog")
+    parser.addoption("--against", choices=["tidelog", "kafka", "rabbitmq"], default="tidelog")
     parser.addoption("--binary", type=Path, help="the tidelog binary")
     parser.addoption("--installed", type=Path, help="the folder that `install` has filled")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if config.getoption("against") == "kafka":
-        for item in items:
-            if item.get_closest_marker("tidelog_only"):
-                item.add_marker(pytest.mark.skip(reason="applies only to Tidelog"))
+    against = config.getoption("against")
+    if against == "tidelog":
+        return
+    for item in items:
+        control = "rabbitmq" if item.path.parent.name == "amqp" else "kafka"
+        if item.get_closest_marker("tidelog_only"):
+            item.add_marker(pytest.mark.skip(reason="applies only to Tidelog"))
+        elif control != against:
+            item.add_marker(pytest.mark.skip(reason=f"its control is {control}"))
 
 
 def new_cluster(config: pytest.Config, installed: Installed, folder: Path) -> Cluster:

@@ -89,5 +89,26 @@
         </dependency>
       </dependencies>
     </profile>
+    <profile>
+      <id>spring-amqp</id>
+      <dependencies>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-starter-amqp</artifactId>
+          <version>4.0.10</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <!-- RabbitMQ's load generator. -->
+    <profile>
+      <id>perf-test</id>
+      <dependencies>
+        <dependency>
+          <groupId>com.rabbitmq</groupId>
+          <artifactId>perf-test</artifactId>
+          <version>2.22.1</version>
+        </dependency>
+      </dependencies>
+    </profile>
   </profiles>
 </project>
