@@ -7,4 +7,5 @@ mod groups;
 mod metadata;
 mod page;
 mod produce;
+mod share;
 mod wire;
