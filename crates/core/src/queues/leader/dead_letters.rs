@@ -45,7 +45,8 @@ pub(super) struct DeadLetters {
 }
 
 /// The targets that already have a record's dead letter, while another target refuses it.
-type Copies = BTreeSet<(Offset, QueueId)>;
+/// A redriven record can die again, so the time of death is part of the key.
+type Copies = BTreeSet<(Offset, Option<Timestamp>, QueueId)>;
 
 /// Dead letters that are ready to be written.
 pub(super) struct Letters {
@@ -120,11 +121,13 @@ impl ActiveQueue {
         }
         let retry_at = written.error.as_ref().map(|_| Instant::now() + RETRY_DELAY);
         let entries = &self.backlog.table().entries;
-        let is_dying = |offset| {
-            matches!(entries.get(offset), Some(Entry { state: EntryState::Dying { .. }, .. }))
-        };
-        let copies =
-            written.copies.iter().filter(|(offset, _)| is_dying(offset)).copied().collect();
+        let died = |offset| entries.get(offset).and_then(death_time);
+        let copies = written
+            .copies
+            .iter()
+            .filter(|(offset, since, _)| died(offset) == *since)
+            .copied()
+            .collect();
         let next = if written.error.is_some() { self.dead_letters.next } else { Offset::ZERO };
         self.dead_letters = DeadLetters { is_writing: false, retry_at, error, copies, next };
     }
@@ -134,12 +137,13 @@ impl Letters {
     pub(super) async fn write(mut self, cx: Context) -> Written {
         let (mut done, mut error, mut pending) = (Vec::new(), None, Vec::new());
         for (offset, entry, record) in self.letters {
+            let died = death_time(&entry);
             let letter = dead_letter(&cx, &self.queue, offset, &entry, record);
             match targets(&cx, &self.queue, &letter) {
                 Ok(targets) => {
                     let mut sends = Vec::new();
                     for target in
-                        targets.iter().filter(|it| !self.copies.contains(&(offset, it.id)))
+                        targets.iter().filter(|it| !self.copies.contains(&(offset, died, it.id)))
                     {
                         sends.push((
                             target.id,
@@ -155,7 +159,7 @@ impl Letters {
             let mut is_done = true;
             for (target, send) in sends {
                 match send.await {
-                    Ok(_) => drop(self.copies.insert((offset, target))),
+                    Ok(_) => drop(self.copies.insert((offset, death_time(&entry), target))),
                     Err(failed) => (error, is_done) = (Some(failed), false),
                 }
             }
@@ -165,6 +169,10 @@ impl Letters {
         }
         Written { queue: self.queue.id, done, copies: self.copies, error }
     }
+}
+
+const fn death_time(entry: &Entry) -> Option<Timestamp> {
+    if let EntryState::Dying { since, .. } = &entry.state { Some(*since) } else { None }
 }
 
 /// The queues that get a dead letter. As in RabbitMQ, an exchange may route it to none.
