@@ -1,5 +1,6 @@
 //! The fuzz targets, grouped by crate.
 
+mod amqp;
 mod auth;
 mod backup;
 mod batch;
@@ -33,10 +34,12 @@ pub static ALL: &[Target] = &[
     state::GROUP_COMMAND,
     state::GROUP_SNAPSHOT,
     state::TRANSACTION_COMMAND,
+    state::QUEUE_COMMAND,
     proto::MESSAGES,
     proto::FRAMING,
     proto::STATUS,
     kafka::REQUEST,
+    amqp::FRAME,
     auth::CREDENTIALS,
     raft::REQUEST,
     raft::MEMBERSHIP,

@@ -94,15 +94,25 @@ messages! {
     AbortTransactionResponse, ListOpenTransactionsRequest, ListOpenTransactionsResponse,
     OpenTransaction, AbortOrphanedTransactionRequest, AbortOrphanedTransactionResponse,
     TransactionParticipant, EnlistRequest, EnlistResponse, WriteMarkersRequest, WriteMarkersResponse,
+    QueueName, QueueSettings, QueueSummary, CreateQueueRequest, CreateQueueResponse,
+    ListQueuesRequest, ListQueuesResponse, DescribeQueueRequest, DescribeQueueResponse,
+    QueuePartition, DeleteQueueRequest, DeleteQueueResponse, PurgeQueueRequest, PurgeQueueResponse,
+    SeekQueueRequest, SeekQueueResponse, RedriveQueueRequest, RedriveQueueResponse, SendRequest,
+    SendResponse, SendResult, ReceiveRequest, ReceiveResponse, QueueDelivery, Receipt, Settlement,
+    SettleRequest, SettleResponse, WorkRequest, WorkResponse, DispatchRequest, LeaseOperation,
+    SettleOperation, PeerSettlement, InspectOperation, ReviveOperation, AppendUniqueOperation,
+    DispatchResponse, LeasedRecord,
 }
 
-/// The first input byte selects the message type, and the rest is the message.
+/// The first two input bytes select the message type, and the rest is the message. The low byte is
+/// first, and a missing byte counts as 0.
 pub(super) const MESSAGES: Target = Target {
     name: "messages",
-    samples: || (0..ALL.len() as u8).map(|message| vec![message]).collect(),
+    samples: || (0..ALL.len() as u16).map(|message| message.to_le_bytes().to_vec()).collect(),
     run: |input| {
-        let Some((first, rest)) = input.split_first() else { return "empty".into() };
-        let (name, decode) = ALL[usize::from(*first) % ALL.len()];
+        let (selector, rest) = input.split_at(input.len().min(2));
+        let index = selector.iter().rfold(0, |index, byte| index << 8 | usize::from(*byte));
+        let (name, decode) = ALL[index % ALL.len()];
         format!("{name}: {}", decode(rest))
     },
     mend: None,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs;
 
-use tidelog_state::{DecodeError, group, metadata, partition, transaction};
+use tidelog_state::{DecodeError, group, metadata, partition, queue, transaction};
 
 use super::{variant, verdict};
 use crate::engine::Target;
@@ -96,6 +96,13 @@ pub(super) const TRANSACTION_COMMAND: Target = target!(
     golden("transaction_command"),
     transaction::Command::decode,
     transaction::Command::encode
+);
+
+pub(super) const QUEUE_COMMAND: Target = target!(
+    "queue-command",
+    golden("queue_command"),
+    queue::Command::decode,
+    queue::Command::encode
 );
 
 /// Decodes `input` and checks that the value survives a round trip.

@@ -89,6 +89,7 @@ fn encode(Decoded { header, request, .. }: &Decoded) -> Frame {
         DescribeCluster ConsumerGroupHeartbeat ConsumerGroupDescribe DescribeClientQuotas
         AlterClientQuotas DescribeUserScramCredentials AlterUserScramCredentials
         AddPartitionsToTxn AddOffsetsToTxn EndTxn TxnOffsetCommit DescribeProducers
-        DescribeTransactions ListTransactions
+        DescribeTransactions ListTransactions ShareGroupHeartbeat ShareGroupDescribe ShareFetch
+        ShareAcknowledge DescribeShareGroupOffsets AlterShareGroupOffsets DeleteShareGroupOffsets
     }
 }
