@@ -148,6 +148,9 @@ pub(super) fn rows() -> Vec<Row> {
         "CreateQueue" Queues.create_queue(with!(CreateQueueRequest {
             name: ABSENT, replication_factor: 9_u32, settings: with!(QueueSettings { dead_letter_queue: String::new() })
         })), [(Create, ResourceType::Topic, ABSENT), (Describe, ResourceType::Topic, ABSENT)];
+        "CreateQueue with a topic of another name" Queues.create_queue(with!(CreateQueueRequest {
+            name: "other", topic: ABSENT, replication_factor: 9_u32, settings: with!(QueueSettings { dead_letter_queue: String::new() })
+        })), [(Create, ResourceType::Topic, ABSENT), (Describe, ResourceType::Topic, ABSENT), (Read, ResourceType::Group, "queue.other")];
         "ListQueues" Queues.list_queues(ListQueuesRequest::default()), [on_queue(Describe)], Filtered(QUEUE);
         "DescribeQueue" Queues.describe_queue(with!(DescribeQueueRequest { queue: queue(QUEUE) })), [on_queue(Describe)], Forwarded("ready");
         "DeleteQueue" Queues.delete_queue(with!(DeleteQueueRequest { queue: queue(ABSENT) })), absent_topic(Delete);
