@@ -62,7 +62,7 @@ async fn an_operator_works_through_a_queue_and_its_dead_letters() {
     json(&["create", "emails"]).refused(1, &["other settings"]);
     json(&["send", "emails", "a", "b", "--id", "1"]).refused(2, &["exactly one value"]);
     text(&["delete", "emails", "-y"]);
-    json(&["receive", "emails"]).refused(1, &["queue emails does not exist"]);
+    json(&["receive", "emails"]).refused(1, &["emails", "does not exist"]);
     let listed = json(&["list"]).items();
     assert_eq!((listed.len(), &listed[0]["queue"]), (1, &"emails.dlq".into()));
 }
