@@ -114,6 +114,8 @@
 /// 128 INVALID_REGULAR_EXPRESSION   INVALID_ARGUMENT    illegal topic pattern
 /// 1004 UNSUPPORTED                  UNIMPLEMENTED       needs a higher feature level or another build
 /// 1005 UNAUTHENTICATED              UNAUTHENTICATED     missing or wrong credentials; see security.proto
+/// 1007 QUEUE_FULL                   FAILED_PRECONDITION the queue is at a limit on its records
+/// 1008 QUEUE_LOCKED                 FAILED_PRECONDITION another client has exclusive use of the queue
 /// ```
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Error {
