@@ -24,7 +24,7 @@ pub(super) const FRAME: Target = Target {
         while matches!(next(&mut buffer), Ok(Some(_))) {}
         verdict(first, |name| name.unwrap_or("incomplete").into())
     },
-    mend: Some(mend),
+    mend: Some(fix_framing),
     allocates: (16 * 1024, 512),
 };
 
@@ -57,7 +57,7 @@ fn next(buffer: &mut BytesMut) -> Result<Option<&'static str>, DecodeError> {
 }
 
 /// Makes the whole input one frame.
-fn mend(input: &mut [u8]) {
+fn fix_framing(input: &mut [u8]) {
     let Some(size) = input.len().checked_sub(HEAD_BYTES + 1) else { return };
     input[3..HEAD_BYTES].copy_from_slice(&(size as u32).to_be_bytes());
     input[HEAD_BYTES + size] = END;
@@ -70,7 +70,7 @@ fn methods() -> Vec<Vec<u8>> {
         for argument_bytes in 0..32 {
             let mut frame = vec![1, 0, 1, 0, 0, 0, 0, 0, class, 0, id];
             frame.resize(frame.len() + argument_bytes + 1, 0);
-            mend(&mut frame);
+            fix_framing(&mut frame);
             match next(&mut BytesMut::from(&frame[..])) {
                 Ok(_) => return Some(frame),
                 Err(DecodeError::UnknownMethod(..)) => return None,

@@ -26,11 +26,11 @@ use crate::security::audit::changes::Change;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Redriven {
-    /// Those that came from this queue, back to it.
+    /// Moves the dead letters of the named queue back to that queue.
     From(QualifiedName),
-    /// All that name their queue, back to it.
+    /// Moves each dead letter back to the queue that its headers name.
     ToOrigins,
-    /// All records, to this queue.
+    /// Moves all records to the named queue.
     To(QualifiedName),
 }
 
@@ -143,7 +143,7 @@ impl QueueHandle {
         result
     }
 
-    /// Where a dead letter's record is, if it came from this very queue.
+    /// The position of the original record, if the dead letter has this queue's id.
     fn original_position(&self, letter: &Record) -> Option<(u32, u64)> {
         number_header::<u64>(letter, queue::DEAD_LETTER_QUEUE_ID)
             .filter(|id| *id == self.queue().id.0)?;

@@ -85,7 +85,7 @@ impl Holder {
         Held { holder: self.clone(), receipt, credit, on_drop: Action::Return }
     }
 
-    /// Waits until all settlements so far are committed, or have failed for good.
+    /// Waits until all settlements so far are committed, or have failed permanently.
     pub fn flush(&self) -> impl Future<Output = ()> + Send + use<> {
         let ((done, flushed), mut state) = (oneshot::channel(), self.0.0.state.locked());
         if (state.is_settling || !state.pending.is_empty()) && !state.is_closed {
