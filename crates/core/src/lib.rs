@@ -77,6 +77,7 @@ pub mod queues;
 mod replicas;
 mod security;
 mod session;
+mod tasks;
 mod tls;
 
 pub use api::admin;

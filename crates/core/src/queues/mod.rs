@@ -22,7 +22,6 @@ pub(crate) mod leader;
 mod names;
 mod owners;
 pub(crate) mod relay;
-mod tasks;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -41,12 +40,12 @@ pub(crate) use self::owners::{OwnerGuard, delete_orphans};
 pub use self::relay::credit::Credit;
 pub use self::relay::holder::{Held, Holder};
 pub use self::relay::receive::ReceiveOptions;
-use self::tasks::Tasks;
 pub use crate::api::queues::{
     Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues,
     Redriven, share_groups,
 };
 use crate::metrics::counters::{Counter, Gauge};
+use crate::tasks::Tasks;
 use crate::{Budget, Error, limits};
 
 /// The queue state of one broker.

@@ -11,7 +11,7 @@ const MAILBOX_MAX: usize = 1_024;
 
 /// At most one running task per key.
 #[derive(Debug)]
-pub(super) struct Tasks<K, M>(Mutex<BTreeMap<K, mpsc::Sender<M>>>);
+pub(crate) struct Tasks<K, M>(Mutex<BTreeMap<K, mpsc::Sender<M>>>);
 
 impl<K, M> Default for Tasks<K, M> {
     fn default() -> Self {
@@ -21,7 +21,7 @@ impl<K, M> Default for Tasks<K, M> {
 
 impl<K: Ord, M> Tasks<K, M> {
     /// Returns the mailbox of a task, and spawns `run` if the task is not running.
-    pub(super) fn get_or_spawn<F: Future<Output = ()> + Send + 'static>(
+    pub(crate) fn get_or_spawn<F: Future<Output = ()> + Send + 'static>(
         &self,
         key: K,
         run: impl FnOnce(mpsc::Receiver<M>) -> F,
@@ -38,14 +38,14 @@ impl<K: Ord, M> Tasks<K, M> {
 
     /// Lets an idle task end, unless a message is on its way. Otherwise the old task and its
     /// successor could handle one caller's messages out of order.
-    pub(super) fn retire(&self, key: &K, messages: &mpsc::Receiver<M>) -> bool {
+    pub(crate) fn retire(&self, key: &K, messages: &mpsc::Receiver<M>) -> bool {
         let mut tasks = self.0.locked();
         let is_idle = messages.sender_strong_count() == 1 && messages.is_empty();
         is_idle && tasks.remove(key).is_some()
     }
 
     /// Forgets the tasks that have ended, and closes the mailboxes of those that are not wanted.
-    pub(super) fn retain(&self, is_wanted: impl Fn(&K) -> bool) {
+    pub(crate) fn retain(&self, is_wanted: impl Fn(&K) -> bool) {
         self.0.locked().retain(|key, mailbox| !mailbox.is_closed() && is_wanted(key));
     }
 }
