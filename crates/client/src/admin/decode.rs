@@ -4,7 +4,7 @@ use tidelog_types::{BrokerId, Offset, TopicId, TopicName};
 
 use crate::Error;
 
-pub(super) fn offset(address: &str, wire: i64) -> Result<Offset, Error> {
+pub(crate) fn offset(address: &str, wire: i64) -> Result<Offset, Error> {
     Offset::from_wire(wire)
         .ok_or_else(|| Error::protocol(address, format!("invalid offset {wire}")))
 }

@@ -10,7 +10,7 @@
 mod brokers;
 mod cluster;
 mod controller;
-mod decode;
+pub(crate) mod decode;
 mod features;
 mod group_description;
 mod groups;

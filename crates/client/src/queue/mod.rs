@@ -25,6 +25,7 @@
 mod admin;
 mod delivery;
 mod message;
+mod prefetch;
 mod worker;
 
 use std::sync::Arc;
@@ -137,7 +138,7 @@ macro_rules! call {
 use call;
 
 fn offset(wire: i64) -> Result<Offset, Error> {
-    Offset::from_wire(wire).ok_or_else(|| Error::protocol(ANY_BROKER, "an offset is negative"))
+    crate::admin::decode::offset(ANY_BROKER, wire)
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use tidelog_types::queue::RECORDS_PER_CALL_MAX;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
 use tracing::warn;
 
+use super::prefetch::Prefetch;
 use super::{Action, Job, Outcome, Queue, Receipt};
 use crate::{Error, Handler, HandlerError, HandlerErrorKind};
 
@@ -25,6 +26,8 @@ const RECEIVE_WAIT: Duration = Duration::from_secs(1);
 
 /// How long the worker takes no records after a request failed or a dependency was unavailable.
 const PAUSE: Duration = Duration::from_secs(1);
+
+const DEFAULT_PREFETCH: usize = 256;
 
 /// Calls a handler for each record of a queue, and renews the leases while it runs.
 ///
@@ -40,6 +43,7 @@ pub struct Worker<H> {
     queue: Queue,
     handler: Arc<H>,
     concurrency: usize,
+    prefetch: usize,
 }
 
 /// What a worker did with its records.
@@ -48,7 +52,7 @@ pub struct Worker<H> {
 pub struct WorkerStats {
     /// Acked records.
     pub acked: u64,
-    /// Records that were handed back for another delivery.
+    /// Records that the handler failed on, and that were handed back for another delivery.
     pub retried: u64,
     /// Records that the handler rejected.
     pub rejected: u64,
@@ -58,12 +62,21 @@ pub struct WorkerStats {
 
 impl<H: Handler> Worker<H> {
     pub(super) fn new(queue: Queue, handler: H) -> Self {
-        Self { queue, handler: Arc::new(handler), concurrency: 1 }
+        Self { queue, handler: Arc::new(handler), concurrency: 1, prefetch: DEFAULT_PREFETCH }
     }
 
     /// Sets how many records the worker handles at once. The default and the minimum is 1.
     pub fn concurrency(mut self, concurrency: usize) -> Self {
         self.concurrency = concurrency.max(1);
+        self
+    }
+
+    /// Sets the most records that the worker leases ahead of its handlers. The default is 256, and 0
+    /// turns prefetching off. The worker only takes what it expects to finish within 100 ms, and
+    /// releases the records that it has not started within 500 ms. If the process crashes, its
+    /// prefetched records count as failed deliveries.
+    pub fn prefetch(mut self, records_max: usize) -> Self {
+        self.prefetch = records_max;
         self
     }
 
@@ -82,7 +95,9 @@ impl<H: Handler> Worker<H> {
         let mut stop = pin!(stop);
         let mut run = Run::default();
         loop {
-            run.start_requests(&self.queue, self.concurrency);
+            run.start_handlers(&self.handler, self.concurrency);
+            run.start_requests(&self.queue, self.concurrency, self.prefetch);
+            let stale_at = run.prefetch.deadline();
             if run.is_stopping && run.held.is_empty() && run.receiving.is_none() {
                 return run.error.map_or(Ok(run.stats), Err);
             }
@@ -93,7 +108,8 @@ impl<H: Handler> Worker<H> {
                 () = finish(&mut run.renewing) => {}
                 Some(Ok(result)) = run.handlers.join_next() => run.handled(result),
                 (actions, result) = finish(&mut run.settling) => run.settled(actions, result),
-                jobs = finish(&mut run.receiving) => run.received(jobs, &self.handler),
+                jobs = finish(&mut run.receiving) => run.received(jobs),
+                Some(()) = OptionFuture::from(stale_at.map(sleep_until)) => run.release_prefetched(),
             }
         }
     }
@@ -105,9 +121,13 @@ type Request<T> = Option<BoxFuture<'static, T>>;
 /// The state of a running worker.
 #[derive(Default)]
 struct Run {
-    /// The leases to renew: those of `handlers`, `results` and `settling`.
+    /// The leases to renew: those of `prefetch`, `handlers`, `results` and `settling`.
     held: BTreeSet<Receipt>,
-    handlers: JoinSet<(Receipt, Action)>,
+    prefetch: Prefetch,
+    /// The unhandled records that were delivered before. One of them may have crashed a worker, so
+    /// nothing is prefetched that would fail with it.
+    redelivered: BTreeSet<Receipt>,
+    handlers: JoinSet<(Receipt, Action, Duration)>,
     /// The results that wait for the next Settle.
     results: Actions,
     receiving: Request<Result<Vec<Job>, Error>>,
@@ -120,7 +140,46 @@ struct Run {
 }
 
 impl Run {
-    fn start_requests(&mut self, queue: &Queue, concurrency: usize) {
+    fn start_handlers(&mut self, handler: &Arc<impl Handler>, concurrency: usize) {
+        if self.is_stopping {
+            self.release_prefetched();
+        }
+        while self.handlers.len() < concurrency
+            && let Some(Job { record, receipt, .. }) = self.prefetch.pop()
+        {
+            let (handler, started) = (Arc::clone(handler), Instant::now());
+            let call = AssertUnwindSafe(async move { handler.handle(record).await }).catch_unwind();
+            let panicked = |_| Err(HandlerError::poison("the handler panicked"));
+            let result = call.map(move |it| action(it.unwrap_or_else(panicked)));
+            self.handlers.spawn(result.map(move |action| (receipt, action, started.elapsed())));
+        }
+    }
+
+    fn release_prefetched(&mut self) {
+        for Job { receipt, .. } in self.prefetch.reset() {
+            self.redelivered.remove(&receipt);
+            self.results.push((receipt, Action::Release(Duration::ZERO)));
+        }
+    }
+
+    /// How many records to ask for.
+    fn room(&self, concurrency: usize, prefetch_max: usize) -> usize {
+        let ahead = match self.redelivered.is_empty() {
+            true => self.prefetch.target(concurrency).min(prefetch_max),
+            false => 0,
+        };
+        // Refill in batches, not after every record.
+        if self.prefetch.len() > ahead / 2 {
+            return 0;
+        }
+        // A handler's slot is free before its result is settled, but only so many results may wait.
+        let slots = concurrency.saturating_add(ahead);
+        let unsettled_room = slots.saturating_mul(2).saturating_sub(self.held.len());
+        let free_slots = slots - self.handlers.len() - self.prefetch.len();
+        unsettled_room.min(free_slots).min(RECORDS_PER_CALL_MAX)
+    }
+
+    fn start_requests(&mut self, queue: &Queue, concurrency: usize, prefetch_max: usize) {
         if self.settling.is_none() && !self.results.is_empty() {
             let (queue, actions) = (queue.clone(), std::mem::take(&mut self.results));
             self.settling = Some(Box::pin(async move {
@@ -128,9 +187,7 @@ impl Run {
                 (actions, result)
             }));
         }
-        // A handler's slot is free before its result is settled, but only so many results may wait.
-        let unsettled_room = concurrency.saturating_mul(2).saturating_sub(self.held.len());
-        let room = unsettled_room.min(concurrency - self.handlers.len()).min(RECORDS_PER_CALL_MAX);
+        let room = self.room(concurrency, prefetch_max);
         if self.receiving.is_none() && !self.is_stopping && room > 0 {
             let (queue, paused_until) = (queue.clone(), self.paused_until.take());
             self.receiving = Some(Box::pin(async move {
@@ -143,27 +200,24 @@ impl Run {
         }
     }
 
-    fn received(&mut self, jobs: Result<Vec<Job>, Error>, handler: &Arc<impl Handler>) {
+    fn received(&mut self, jobs: Result<Vec<Job>, Error>) {
         let jobs = jobs.unwrap_or_else(|error| {
             self.failed(error);
             Vec::new()
         });
-        for Job { record, receipt, .. } in jobs {
-            self.held.insert(receipt);
-            if self.is_stopping {
-                self.results.push((receipt, Action::Release(Duration::ZERO)));
-                continue;
-            }
-            let handler = Arc::clone(handler);
-            let call = AssertUnwindSafe(async move { handler.handle(record).await }).catch_unwind();
-            let panicked = |_| Err(HandlerError::poison("the handler panicked"));
-            self.handlers.spawn(call.map(move |it| (receipt, action(it.unwrap_or_else(panicked)))));
+        for job in jobs {
+            self.held.insert(job.receipt);
+            self.redelivered.extend((job.delivery_count > 1).then_some(job.receipt));
+            self.prefetch.push(job);
         }
     }
 
-    fn handled(&mut self, (receipt, action): (Receipt, Action)) {
+    fn handled(&mut self, (receipt, action, duration): (Receipt, Action, Duration)) {
+        self.redelivered.remove(&receipt);
+        self.prefetch.record_duration(duration);
         if matches!(action, Action::Release(_)) {
             self.paused_until = Some(Instant::now() + PAUSE);
+            self.release_prefetched();
         }
         self.results.push((receipt, action));
     }
@@ -184,6 +238,8 @@ impl Run {
         for ((receipt, action), outcome) in actions.into_iter().zip(outcomes) {
             self.held.remove(&receipt);
             match (action, outcome) {
+                // No handler has seen this record.
+                (Action::Release(Duration::ZERO), _) => {}
                 (_, Outcome::LeaseLost) => self.stats.lost += 1,
                 (Action::Ack, _) => self.stats.acked += 1,
                 (Action::Reject(_), _) => self.stats.rejected += 1,

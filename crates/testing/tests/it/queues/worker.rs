@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tidelog_client::queue::{Message, NewQueue};
+use tidelog_client::queue::{Action, Message, NewQueue};
 use tidelog_client::{ErrorCode, HandlerError, ReadRecord};
 use tidelog_testing::Cluster;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::{drained, expect, header, send, start};
+use super::{drained, expect, header, send, settle, start};
 use crate::transactions::{connect, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,6 +51,33 @@ async fn a_handler_may_run_for_longer_than_the_lease() {
     };
     let stats = queue.worker(handler).concurrency(2).run_until(drained(&queue)).await.unwrap();
     assert_eq!((stats.acked, stats.lost), (1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_were_prefetched_behind_a_stuck_handler_go_to_other_workers() {
+    let (_cluster, _, queue) = start(NewQueue::new().delivery_limit(1)).await;
+    send(&queue, &["quick", "stuck", "next"]).await;
+    let (is_stuck, may_finish) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let signals = (Arc::clone(&is_stuck), Arc::clone(&may_finish));
+    let handler = move |record: ReadRecord| {
+        let (is_stuck, may_finish) = signals.clone();
+        async move {
+            if record.value.unwrap() == "stuck" {
+                is_stuck.notify_one();
+                may_finish.notified().await;
+            }
+            Ok(())
+        }
+    };
+    let other_worker = async {
+        is_stuck.notified().await;
+        let next = expect(&queue, &["next"]).await.remove(0);
+        assert_eq!(next.delivery_count, 2, "it was not prefetched");
+        settle(&queue, &next, Action::Ack).await;
+        may_finish.notify_one();
+    };
+    let stats = queue.worker(handler).run_until(other_worker).await.unwrap();
+    assert_eq!((stats.acked, stats.retried), (2, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
