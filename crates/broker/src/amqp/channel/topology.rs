@@ -1,7 +1,9 @@
 //! Declares, binds and deletes queues and exchanges.
 
 use tidelog_amqp::{Method, ReplyCode, Table};
-use tidelog_core::queues::{Access, Destination, Exchange, NewQueue, QualifiedName, QueueHandle};
+use tidelog_core::queues::{
+    Access, Binding, Destination, Exchange, NewQueue, QualifiedName, QueueHandle,
+};
 
 use super::{Channel, Context, REPLY_TO};
 use crate::amqp::arguments::{self, Flags};
@@ -99,24 +101,16 @@ impl Channel {
             Method::ExchangeBind {
                 destination, source, routing_key, no_wait, arguments, ..
             } => {
-                let (source, _) = (bindable(cx, &source)?, bindable(cx, &destination)?);
-                let binding = arguments::binding(
-                    Destination::Exchange(destination),
-                    &routing_key,
-                    &arguments,
-                )?;
+                let (source, binding) =
+                    exchange_binding(cx, &source, destination, &routing_key, &arguments)?;
                 cx.queues.bind(&source, binding).await?;
                 (no_wait, Method::ExchangeBindOk {})
             }
             Method::ExchangeUnbind {
                 destination, source, routing_key, no_wait, arguments, ..
             } => {
-                let (source, _) = (bindable(cx, &source)?, bindable(cx, &destination)?);
-                let binding = arguments::binding(
-                    Destination::Exchange(destination),
-                    &routing_key,
-                    &arguments,
-                )?;
+                let (source, binding) =
+                    exchange_binding(cx, &source, destination, &routing_key, &arguments)?;
                 cx.queues.unbind(&source, binding).await?;
                 (no_wait, Method::ExchangeUnbindOk {})
             }
@@ -257,4 +251,16 @@ fn if_found<T>(result: Result<T, Fault>) -> Result<Option<T>, Fault> {
 
 fn saturate(count: u64) -> u32 {
     count.try_into().unwrap_or(u32::MAX)
+}
+
+/// Returns the source and the binding of an exchange-to-exchange binding.
+fn exchange_binding(
+    cx: &Context,
+    source: &str,
+    destination: String,
+    routing_key: &str,
+    arguments: &Table,
+) -> Result<(QualifiedName, Binding), Fault> {
+    let (source, _) = (bindable(cx, source)?, bindable(cx, &destination)?);
+    Ok((source, arguments::binding(Destination::Exchange(destination), routing_key, arguments)?))
 }

@@ -36,9 +36,8 @@ impl Session {
         Box::pin(async move {
             let queue = open(self, first.queue.clone(), Access::Work).await?;
             let limit = first.credit.ok_or_else(|| invalid("the first request must set credit"))?;
-            at_most(limit as usize, CREDIT_MAX, "records of credit")?;
             let (credit, holder, (sender, events)) =
-                (Credit::new(limit as usize), queue.holder(), mpsc::channel(1));
+                (Credit::new(checked_credit(limit)?), queue.holder(), mpsc::channel(1));
             let options =
                 ConsumerOptions { credits: vec![credit.clone()], ..ConsumerOptions::default() };
             let consumer = queue.consume(holder.clone(), options, sender).await?;
@@ -53,7 +52,6 @@ impl Session {
 
 impl Work {
     async fn next(mut self) -> Result<Option<(WorkResponse, Self)>, Error> {
-        let stopping = self.queue.target.core.unavailable("stopping");
         loop {
             tokio::select! {
                 biased;
@@ -62,7 +60,8 @@ impl Work {
                     None => break,
                 },
                 event = self.events.recv() => {
-                    let records = event.ok_or(stopping)?.records?;
+                    let stopping = || self.queue.target.core.unavailable("stopping");
+                    let records = event.ok_or_else(stopping)?.records?;
                     let deliveries = records.into_iter().map(|(delivery, mut held)| {
                         held.mark_delivered();
                         self.held.insert(key(held.receipt()), held);
@@ -80,8 +79,7 @@ impl Work {
 
     fn handle(&mut self, request: WorkRequest) -> Result<(), Error> {
         if let Some(limit) = request.credit {
-            at_most(limit as usize, CREDIT_MAX, "records of credit")?;
-            self.credit.set_limit(limit as usize);
+            self.credit.set_limit(checked_credit(limit)?);
         }
         for (receipt, action) in settlements_of(&self.queue, request.settlements)? {
             if !matches!(action, Action::Renew { .. }) {
@@ -92,6 +90,10 @@ impl Work {
         }
         Ok(())
     }
+}
+
+fn checked_credit(limit: u32) -> Result<usize, Error> {
+    at_most(limit as usize, CREDIT_MAX, "records of credit").map(|()| limit as usize)
 }
 
 const fn key(receipt: Receipt) -> (u32, i64, u64) {
