@@ -119,3 +119,19 @@ def test_queues_bindings_and_acks_survive_a_full_restart(
     channel.basic_publish("amq.topic", "orders.new", b"routed")
     wait_until(lambda: ready(channel, queue) == 3, "the unacked message to return")
     assert drain(channel, queue) == [b"unacked", b"ready", b"routed"]
+
+
+def test_the_single_active_consumer_stays_alone_after_a_failover(
+    own_cluster: Tidelog, clients: Pika
+) -> None:
+    queue = declare(clients.channel(), {"x-single-active-consumer": True})
+    leader, *survivors = roles(own_cluster, queue)
+    active, standby = (Inbox(clients.channel(broker), queue) for broker in survivors)
+    publisher = clients.channel(survivors[1])
+    publisher.confirm_delivery()
+    send(publisher, queue, b"held")
+    active.wait(1)
+    own_cluster.brokers[leader].kill()
+    send(publisher, queue, b"next")
+    assert bodies(active.wait(2)) == [b"held", b"next"]
+    assert standby.poll() == []

@@ -1,6 +1,7 @@
 """Prefetch, acks, requeueing, dead letters, and what a message keeps on its way."""
 
 import random
+import time
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -238,3 +239,34 @@ def test_a_single_active_consumer_hands_over(clients: Pika, channel: Channel) ->
     assert second.poll() == []
     first.channel.close()
     assert bodies(second.wait(2)) == [b"2", b"3"]
+
+
+def test_a_message_that_would_expire_in_a_cycle_is_dropped(channel: Channel) -> None:
+    first, second = unique("first"), unique("second")
+    for name, target in ((first, second), (second, first)):
+        arguments = {**dead_letters_to(target), "x-max-length": 1}
+        channel.queue_declare(name, durable=True, arguments=arguments)
+    send(channel, first, b"a", b"b")
+    wait_until(lambda: ready(channel, second) == 1, "the first dead letter")
+    # This pushes "b" to the second queue, which pushes "a" back towards the first.
+    send(channel, first, b"c")
+    time.sleep(2)
+    assert [get(channel, name).body for name in (first, second)] == [b"c", b"b"]
+
+
+@pytest.mark.tidelog_only
+def test_a_dead_letter_that_one_queue_refuses_is_not_repeated_in_the_others(
+    channel: Channel,
+) -> None:
+    exchange = declare_exchange(channel, "fanout")
+    full = declare(channel, {"x-max-length": 1, "x-overflow": "reject-publish"})
+    roomy, source = declare(channel), declare(channel, {"x-dead-letter-exchange": exchange})
+    for target in (full, roomy):
+        channel.queue_bind(target, exchange)
+    send(channel, full, b"in the way")
+    send(channel, source, b"dead")
+    channel.basic_reject(get(channel, source).tag, requeue=False)
+    wait_until(lambda: ready(channel, roomy) == 1, "the first copy")
+    channel.basic_ack(get(channel, full).tag)
+    assert get(channel, full).body == b"dead"
+    assert ready(channel, roomy) == 1

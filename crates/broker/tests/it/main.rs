@@ -13,6 +13,7 @@ mod life;
 mod limits;
 mod metrics;
 mod produce_and_fetch;
+mod queues;
 mod rates;
 mod raw;
 mod records;

@@ -12,7 +12,7 @@ use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient;
 use tidelog_proto::v1::{self, Error};
 use tidelog_types::ErrorCode;
-use tidelog_types::acl::{Acl, AclOperation, CLUSTER_NAME, ResourceType};
+use tidelog_types::acl::{Acl, AclOperation, CLUSTER_NAME, PatternType, ResourceType};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -27,7 +27,7 @@ pub(super) const WRONG: &str =
     "tl_00000000000000ad_ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff";
 pub(super) const PASSWORD: &str = "correct horse";
 
-/// A permission: an operation, a resource type and a name.
+/// A permission: an operation, a resource type, and a name or a prefix that ends with `*`.
 pub(super) type Right = (AclOperation, ResourceType, &'static str);
 
 pub(super) const fn on_topic(operation: AclOperation) -> Right {
@@ -85,7 +85,9 @@ impl Guarded {
     pub(super) async fn run(&mut self, id: u32) {
         let mut settings = Settings::from(self.cluster.seat(id).config.clone());
         settings.groups.coordinators = 1;
-        settings.kafka.bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
+        for bind in [&mut settings.kafka.bind, &mut settings.amqp.bind, &mut settings.sqs.bind] {
+            *bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
+        }
         settings.kafka.group_initial_rebalance_delay.0 = Default::default();
         settings.security.authorization = self.mode;
         settings.security.admin_token_sha256 = vec![TokenHash::of(ADMIN)];
@@ -117,7 +119,11 @@ impl Guarded {
 
     pub(super) async fn grant(&self, user: &str, rights: &[Right]) {
         let acl = |&(operation, kind, name): &Right| {
-            Acl::allow(format!("User:{user}"), operation, kind, name).into()
+            let acl = |name| Acl::allow(format!("User:{user}"), operation, kind, name);
+            name.strip_suffix('*')
+                .filter(|it| !it.is_empty())
+                .map_or(acl(name), |prefix| acl(prefix).with_pattern_type(PatternType::Prefixed))
+                .into()
         };
         let request = v1::CreateAclsRequest { acls: rights.iter().map(acl).collect() };
         self.security(1, ADMIN).await.create_acls(request).await.unwrap();

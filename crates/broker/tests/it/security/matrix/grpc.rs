@@ -17,7 +17,10 @@ use tidelog_types::acl::AclOperation::{
 use tidelog_types::acl::ResourceType;
 use tonic::{Response, Status, Streaming};
 
-use super::{ABSENT, GROUP, Kind, QUEUE, Row, TRANSACTIONAL_ID, on_group, on_transactional_id};
+use super::{
+    ABSENT, GROUP, Kind, QUEUE, Row, TRANSACTIONAL_ID, WORKER, on_group, on_queue,
+    on_transactional_id,
+};
 use crate::kafka::client::TOPIC;
 use crate::security::guarded::{on_cluster, on_topic, one_record};
 use crate::with;
@@ -94,8 +97,6 @@ pub(super) fn rows() -> Vec<Row> {
     let absent_topic = |operation| [(operation, ResourceType::Topic, ABSENT)];
     let consume = |group| [(Read, ResourceType::Group, group), on_topic(Read)];
     let (describe, alter) = ([on_cluster(Describe)], [on_cluster(Alter)]);
-    let on_queue = |operation| (operation, ResourceType::Topic, QUEUE);
-    let worker = [on_queue(Read), (Read, ResourceType::Group, "queue.jobs")];
     let dead_letters =
         [(Read, ResourceType::Topic, "jobs.dlq"), (Read, ResourceType::Group, "queue.jobs.dlq")];
     rows! {
@@ -154,15 +155,15 @@ pub(super) fn rows() -> Vec<Row> {
         "ListQueues" Queues.list_queues(ListQueuesRequest::default()), [on_queue(Describe)], Filtered(QUEUE);
         "DescribeQueue" Queues.describe_queue(with!(DescribeQueueRequest { queue: queue(QUEUE) })), [on_queue(Describe)], Forwarded("ready");
         "DeleteQueue" Queues.delete_queue(with!(DeleteQueueRequest { queue: queue(ABSENT) })), absent_topic(Delete);
-        "PurgeQueue" Queues.purge_queue(with!(PurgeQueueRequest { queue: queue(QUEUE) })), worker, Forwarded("purged");
-        "SeekQueue" Queues.seek_queue(with!(SeekQueueRequest { queue: queue(QUEUE), to: earliest() })), worker, Forwarded("Ok(");
+        "PurgeQueue" Queues.purge_queue(with!(PurgeQueueRequest { queue: queue(QUEUE) })), WORKER, Forwarded("purged");
+        "SeekQueue" Queues.seek_queue(with!(SeekQueueRequest { queue: queue(QUEUE), to: earliest() })), WORKER, Forwarded("Ok(");
         "RedriveQueue" Queues.redrive_queue(with!(RedriveQueueRequest { queue: queue(QUEUE) })),
             [on_queue(Write), dead_letters[0], dead_letters[1]], Forwarded("moved");
         "Send" Queues.send(with!(SendRequest { queue: queue(QUEUE), records: [Record::default()] })),
             [on_queue(Write)], Forwarded("error: None");
-        "Receive" Queues.receive(with!(ReceiveRequest { queue: queue(QUEUE) })), worker, Forwarded("deliveries");
-        "Settle" Queues.settle(with!(SettleRequest { queue: queue(QUEUE) })), worker, Forwarded("outcomes");
-        "Work" Queues.work(work()).first(), worker, Forwarded("deliveries");
+        "Receive" Queues.receive(with!(ReceiveRequest { queue: queue(QUEUE) })), WORKER, Forwarded("deliveries");
+        "Settle" Queues.settle(with!(SettleRequest { queue: queue(QUEUE) })), WORKER, Forwarded("outcomes");
+        "Work" Queues.work(work()).first(), WORKER, Forwarded("deliveries");
 
         "CreateTopics" Admin.create_topics(with!(CreateTopicsRequest { topics: [with!(NewTopic { name: TOPIC })] })), [on_topic(Create)];
         "CreatePartitions" Admin.create_partitions(with!(CreatePartitionsRequest { topics: [with!(NewPartitions { topic: TOPIC })] })),

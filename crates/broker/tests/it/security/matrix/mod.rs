@@ -1,11 +1,14 @@
-//! Calls every gRPC method and Kafka API on every broker, with each kind of caller. The same rows
-//! generate `docs/permissions.md`; `UPDATE=1` rewrites it.
+//! Calls every gRPC method, Kafka API, AMQP method and SQS action on every broker, with each kind of
+//! caller. The same rows generate `docs/permissions.md`; `UPDATE=1` rewrites it.
 
+mod amqp;
 mod grpc;
 mod kafka;
 mod page;
+mod sqs;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::{self, StreamExt};
@@ -25,6 +28,19 @@ use crate::cluster::eventually;
 const GROUP: &str = "billing";
 
 const QUEUE: &str = "jobs";
+
+const fn on_queue(operation: AclOperation) -> Right {
+    (operation, ResourceType::Topic, QUEUE)
+}
+
+const WORKER: [Right; 2] =
+    [on_queue(AclOperation::Read), (AclOperation::Read, ResourceType::Group, "queue.jobs")];
+
+/// A name that no call has used.
+fn new_name() -> String {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    format!("new-{}", NEXT.fetch_add(1, Ordering::Relaxed))
+}
 
 /// A topic or group that doesn't exist, for the calls that would otherwise change the cluster.
 const ABSENT: &str = "absent";
@@ -78,10 +94,13 @@ impl Row {
             "error_code: 30,",
             "error_code: 31,",
             "error_code: 53,",
+            "ChannelClose { code: 403,",
+            "#AccessDenied",
         ];
         let is_denied = denials.iter().any(|denial| response.replace(" }", ",").contains(denial));
         match self.kind {
             _ if response.contains("UNAUTHENTICATED") => Outcome::Unauthenticated,
+            _ if response.contains("#InvalidClientTokenId") => Outcome::Unauthenticated,
             Kind::Filtered(_) if is_denied => Outcome::Failed,
             Kind::Filtered(name) if !response.contains(name) => Outcome::Denied,
             _ if is_denied => Outcome::Denied,
@@ -151,7 +170,10 @@ async fn every_cell_is_as_documented_on_every_broker() {
     transactions.init_transactions(grpc::init_transactions()).await.unwrap();
     let mut queues = QueueServiceClient::new(cluster.connect(1, ADMIN).await);
     queues.create_queue(grpc::create_queue(QUEUE)).await.unwrap();
-    let rows: Vec<_> = grpc::rows().into_iter().chain(kafka::rows()).collect();
+    amqp::prepare(&cluster).await;
+    sqs::prepare(&cluster).await;
+    let rows = [grpc::rows(), kafka::rows(), amqp::rows(), sqs::rows()];
+    let rows: Vec<_> = rows.into_iter().flatten().collect();
     let sets =
         rows.iter().flat_map(|row| row.insufficient().into_iter().chain([row.rights.clone()]));
     let mut tokens = BTreeMap::new();

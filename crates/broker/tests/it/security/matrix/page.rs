@@ -2,7 +2,7 @@
 
 use tidelog_types::acl::ResourceType;
 
-use super::{Kind, Row, grpc, kafka};
+use super::{Kind, Row, amqp, grpc, kafka, sqs};
 
 const HEAD: &str = "# Permissions
 
@@ -17,7 +17,8 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 - A listing leaves out what the caller may not describe.
 - `Create` on the cluster allows creating any topic, and `IdempotentWrite` on the cluster allows getting a producer id.
 - Producing in a transaction also needs `Write` on the transactional id.
-- For a queue, the topic is the queue's topic, and the group is `queue.NAME`. `RedriveQueue` writes to the queue and reads its dead-letter queue. [Queues](queues.md#security) has the rules for dead-letter queues and existing topics, and the pages on [AMQP](amqp.md) and [SQS](sqs.md) list their operations.
+- For a queue, the topic is the queue's topic, and the group is `queue.NAME`. `RedriveQueue` writes to the queue and reads its dead-letter queue. [Queues](queues.md#security) has the rules for dead-letter queues and existing topics, and the pages on [AMQP](amqp.md#security) and [SQS](sqs.md#security) have their errors and the other cases.
+- An exchange is the topic `exchange.NAME`. A binding or a move task reads its source and writes to its destination.
 - A share group also needs `Read` on each topic that it consumes, or whose offsets it changes.
 - gRPC's `DescribeTopics` includes the topic's configs, because producers need them.
 - gRPC health checks and reflection, `/healthz` and `/readyz` need no credentials. `/metrics` needs `Describe` on the cluster, unless `security.anonymous_metrics` is set.
@@ -26,14 +27,15 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 fn table(title: &str, mut rows: Vec<Row>) -> String {
     rows.sort_by_key(|row| row.name);
     let line = |row: &Row| {
-        let right = |(operation, kind, _): &_| match kind {
+        let right = |(operation, kind, name): &super::Right| match kind {
+            _ if name.starts_with("exchange.") => format!("`{operation}` on the exchange"),
             ResourceType::TransactionalId => format!("`{operation}` on the transactional id"),
             ResourceType::Topic if row.name.starts_with("InitProducer") => {
                 format!("`{operation}` on any topic")
             }
             _ => format!("`{operation}` on the {}", ResourceType::name(*kind).to_lowercase()),
         };
-        let rights: Vec<_> = row.rights.iter().map(|it: &super::Right| right(it)).collect();
+        let rights: Vec<_> = row.rights.iter().map(right).collect();
         let needs = match row.kind {
             Kind::Open => "No credentials".to_owned(),
             _ if rights.is_empty() => "Any principal".to_owned(),
@@ -50,8 +52,14 @@ fn table(title: &str, mut rows: Vec<Row>) -> String {
 
 #[test]
 fn the_page_matches_the_rows() {
-    let page =
-        [HEAD.to_owned(), table("gRPC", grpc::rows()), table("Kafka", kafka::rows())].concat();
+    let page = [
+        HEAD.to_owned(),
+        table("gRPC", grpc::rows()),
+        table("Kafka", kafka::rows()),
+        table("AMQP", amqp::rows()),
+        table("SQS", sqs::rows()),
+    ]
+    .concat();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/permissions.md");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &page).unwrap();

@@ -1,0 +1,15 @@
+//! Queues over raw connections. `tests/compat` tests AMQP and SQS with other projects' clients.
+
+pub(crate) mod amqp_client;
+pub(crate) mod sqs_client;
+mod sqs_fuzz;
+mod work_stream;
+
+use tokio::net::TcpStream;
+
+use crate::cluster::Cluster;
+
+async fn connect(cluster: &Cluster, id: u32, listener: &str) -> TcpStream {
+    let broker = cluster.seats[id as usize - 1].broker.as_ref().unwrap();
+    TcpStream::connect(broker.addresses()[listener].bound).await.unwrap()
+}
