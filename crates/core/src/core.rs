@@ -19,6 +19,7 @@ use crate::config::{AuthorizationMode, Config, KafkaConfig, Settings};
 use crate::coordinator::transactions::Completions;
 use crate::coordinator::{Lags, Sessions};
 use crate::environment::Environment;
+use crate::index::{self, Index};
 use crate::limits;
 use crate::limits::budget::Budget;
 use crate::metrics::counters::Counters;
@@ -51,6 +52,8 @@ pub struct Core {
     pub(crate) completions: Completions,
     /// The tasks and counters of queues.
     pub(crate) queues: QueueRuntime,
+    /// The index of record ids.
+    pub(crate) index: Index,
     /// The memory budget for produced batches that are waiting for an ack.
     pub(crate) in_flight: Arc<Budget>,
     /// The memory budget for batches that were read for consumers but not sent yet.
@@ -114,6 +117,7 @@ impl Core {
             lags: Lags::default(),
             completions: Completions::default(),
             queues: QueueRuntime::default(),
+            index: Index::default(),
             in_flight: Budget::new(in_flight.bytes()),
             fetched: Budget::new(fetched.bytes()),
             subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),
@@ -270,6 +274,7 @@ impl Core {
             if let Some(node) = self.node.get() {
                 node.abandon().await;
             }
+            index::close(self).await;
         })
     }
 

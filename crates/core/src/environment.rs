@@ -15,10 +15,11 @@ use tidelog_types::FeatureLevels;
 
 use uuid::Uuid;
 
-use crate::cluster::view::{OpenMap, SledMaps};
+use crate::cluster::view::OpenMap;
 use crate::config::Config;
 #[cfg(tidelog_faults)]
 use crate::faults::{Faults, FaultyDisk};
+use crate::index::DiskMaps;
 use crate::limits;
 use crate::network::{Network, TcpNetwork};
 
@@ -29,8 +30,8 @@ pub struct Environment {
     pub node: tidelog_raft::Environment,
     /// Creates the listeners.
     pub network: Arc<dyn Network>,
-    /// Opens the key-value store that holds the copy of the metadata that describe and list calls
-    /// read.
+    /// Opens the key-value stores: the copy of the metadata that describe and list calls read, and
+    /// the record index.
     pub maps: Arc<dyn OpenMap>,
     /// Changes the log filter at run time. `None` if it cannot be changed.
     pub log_filter: Option<Arc<dyn LogFilter>>,
@@ -70,7 +71,7 @@ impl Environment {
         Ok(Self {
             node,
             network: Arc::new(TcpNetwork),
-            maps: Arc::new(SledMaps),
+            maps: Arc::new(DiskMaps),
             log_filter: None,
             lock_data_dir: true,
             software: software(""),

@@ -69,6 +69,7 @@ mod environment;
 #[cfg(tidelog_faults)]
 pub mod faults;
 mod formats;
+mod index;
 pub mod limits;
 mod metrics;
 mod network;

@@ -273,8 +273,8 @@ pub const DELAYED_RECORDS_MAX: u64 = 50_000;
 /// The longest id by which a queue recognizes a repeated record, in bytes.
 pub const RECORD_ID_BYTES_MAX: usize = 512;
 
-/// The memory for the ids in all deduplication windows of a broker, in bytes.
-pub const DEDUP_BYTES_MAX: usize = 256 << 20;
+/// The size of the record index's cache, in bytes.
+pub const INDEX_CACHE_BYTES: u64 = 64 << 20;
 
 /// The largest AMQP message body, in bytes.
 pub const AMQP_BODY_BYTES_MAX: usize = 4 << 20;

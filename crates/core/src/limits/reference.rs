@@ -394,9 +394,9 @@ fn rows() -> Vec<Row> {
             "`QUEUE_FULL`",
         ),
         row(
-            "memory for the ids in all deduplication windows",
-            size(DEDUP_BYTES_MAX),
-            "`QUEUE_FULL`",
+            "size of a record's id for deduplication",
+            size(RECORD_ID_BYTES_MAX),
+            "`INVALID_REQUEST`",
         ),
         row(
             "AMQP consumers and `Work` streams",
@@ -525,8 +525,8 @@ These limits bound a broker's memory. The maximum is the sum of:
 With the defaults and no replicas the sum is {}. Most of that is reached only if all connections fill their
 windows at once. The metric `tidelog_memory_bytes_max` reports the sum for the effective configuration.
 If a topic allows larger batches than the default, add one such batch per fetch stream. Queues add
-their deduplication windows, and up to 400 bytes per leased, delayed or held-back record. Traffic between
-brokers is not included, because clients have no access to the internal listener.
+up to 400 bytes per leased, delayed or held-back record, and 256MiB for the index of ids if any queue has a
+deduplication window. Traffic between brokers is not included, because clients have no access to the internal listener.
 
 ## Open files
 

@@ -40,24 +40,22 @@ pub(crate) use self::owners::{OwnerGuard, delete_orphans};
 pub use self::relay::credit::Credit;
 pub use self::relay::holder::{Held, Holder};
 pub use self::relay::receive::ReceiveOptions;
+use crate::Error;
 pub use crate::api::queues::{
     Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues,
     Redriven, share_groups,
 };
 use crate::metrics::counters::{Counter, Gauge};
 use crate::tasks::Tasks;
-use crate::{Budget, Error, limits};
 
 /// The queue state of one broker.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct QueueRuntime {
     dispatchers: Tasks<RaftGroupId, leader::Job>,
     gates: Tasks<(QueueId, RaftGroupId), leader::dedup::Append>,
     publishers: Tasks<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
     /// The connections that may own exclusive queues.
     owners: Mutex<BTreeSet<u64>>,
-    /// The memory for the ids in all deduplication windows.
-    dedup_memory: Arc<Budget>,
     pub(crate) progress: leader::ProgressBoard,
     pub(crate) share_members: share_groups::Members,
     pub(crate) consumers: Arc<Gauge>,
@@ -66,25 +64,6 @@ pub(crate) struct QueueRuntime {
     pub(crate) dead_lettered: Counter,
     /// Unfinished records that retention or a trim has deleted.
     pub(crate) trimmed: Counter,
-}
-
-impl Default for QueueRuntime {
-    fn default() -> Self {
-        Self {
-            dispatchers: Tasks::default(),
-            gates: Tasks::default(),
-            publishers: Tasks::default(),
-            owners: Mutex::default(),
-            dedup_memory: Budget::new(limits::DEDUP_BYTES_MAX),
-            progress: leader::ProgressBoard::default(),
-            share_members: share_groups::Members::default(),
-            consumers: Arc::default(),
-            delivered: Counter::default(),
-            acked: Counter::default(),
-            dead_lettered: Counter::default(),
-            trimmed: Counter::default(),
-        }
-    }
 }
 
 /// The error for an operation on a queue that existed when the caller looked it up.

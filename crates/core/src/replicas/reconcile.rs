@@ -156,6 +156,14 @@ impl Configs for LatestConfigs {
     fn config(&self, group: RaftGroupId) -> Option<PartitionConfig> {
         partition_config(&self.0.upgrade()?.machine(), group)
     }
+
+    /// Retention spares a deduplication window, so that a new replica can index it. A queue on an
+    /// existing topic has no such effect, because its creator may only be allowed to read.
+    fn age_min(&self, group: RaftGroupId) -> Option<Duration> {
+        let machine = self.0.upgrade()?.machine();
+        let owners = machine.queues().on_topic(group.topic).filter(|queue| queue.owns_topic);
+        owners.filter_map(|queue| queue.settings.dedup_window_ms).max().map(Duration::from_millis)
+    }
 }
 
 fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {

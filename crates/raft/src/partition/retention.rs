@@ -32,7 +32,10 @@ impl Partition {
         // If the clock has jumped ahead, don't delete by age. Apply only the size limit.
         let by = now.unwrap_or(Timestamp(i64::MIN));
         let due = |config: PartitionConfig| {
-            let to = log.retention(by, config.retention, config.retention_bytes);
+            let mut to = log.retention(by, config.retention, config.retention_bytes);
+            if let Some(age) = latest.age_min(self) {
+                to = to.min(log.retention(by, Some(age), None));
+            }
             to.filter(|to| *to > self.progress.borrow().log_start)
         };
         let to = match due(config) {

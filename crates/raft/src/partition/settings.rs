@@ -56,6 +56,11 @@ pub trait Configs: Send + Sync + fmt::Debug + 'static {
     /// Returns a partition's configuration from the local metadata, or `None` if the partition
     /// doesn't exist.
     fn config(&self, group: RaftGroupId) -> Option<PartitionConfig>;
+
+    /// Returns the age below which retention deletes none of a partition's records.
+    fn age_min(&self, _group: RaftGroupId) -> Option<Duration> {
+        None
+    }
 }
 
 /// How long to wait for this node's metadata to catch up with the controller. It must be shorter
@@ -82,6 +87,11 @@ impl LatestConfigs {
     /// configuration that it was last given.
     pub(crate) fn new(configs: Option<Arc<dyn Configs>>) -> Self {
         Self { configs, refreshed: tokio::sync::Mutex::default() }
+    }
+
+    /// See [`Configs::age_min`].
+    pub(crate) fn age_min(&self, partition: &Partition) -> Option<Duration> {
+        self.configs.as_ref()?.age_min(partition.group())
     }
 
     /// Returns the latest configuration of `partition`. Returns `None` if this node cannot confirm

@@ -10,8 +10,8 @@ use tidelog_types::{BrokerId, GroupName, Timestamp, TopicId};
 /// The longest name of a queue or an exchange, in bytes, as in AMQP.
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// The longest deduplication window. A new leader reads that much of the log.
-const DEDUP_WINDOW_MS_MAX: u64 = 60 * 60 * 1_000;
+/// The longest deduplication window. A replica that rebuilds its index reads that much of the log.
+const DEDUP_WINDOW_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
 
 /// The most bytes of all [`QueueSettings::attributes`] together.
 const ATTRIBUTES_BYTES_MAX: usize = 32 << 10;

@@ -52,7 +52,7 @@ pub(crate) struct CreateArgs {
     /// Discard dead letters
     #[arg(long, conflicts_with = "dead_letter_queue")]
     no_dead_letter_queue: bool,
-    /// Recognize a repeated message id for this long, at most 1h
+    /// Recognize a repeated message id for this long, at most 7d
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     dedup_window: Option<Duration>,
 }

@@ -1,4 +1,4 @@
-//! An ordered map of bytes. The trait lets simulations replace sled with an in-memory map.
+//! An ordered map of bytes. The trait lets simulations replace the stores on disk.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -50,6 +50,22 @@ pub trait OpenMap: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// Fails if the disk fails.
     fn set_aside(&self, dir: &Path) -> io::Result<()>;
+
+    /// Like [`OpenMap::open`], for the record index, which can be far larger than memory.
+    ///
+    /// # Errors
+    /// Fails if the map is corrupt. Call [`OpenMap::delete_index`] and open it again.
+    fn open_index(&self, dir: &Path) -> io::Result<Arc<dyn Map>> {
+        self.open(dir)
+    }
+
+    /// Removes the closed record index from `dir`.
+    ///
+    /// # Errors
+    /// Fails if the disk fails.
+    fn delete_index(&self, dir: &Path) -> io::Result<()> {
+        self.set_aside(dir)
+    }
 }
 
 /// An in-memory map, used in simulations and while the map on disk is unavailable.
@@ -98,4 +114,24 @@ impl OpenMap for MemoryMaps {
     fn set_aside(&self, _dir: &Path) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Checks what every implementation must do.
+#[cfg(test)]
+pub(crate) fn check_map(map: &dyn Map) {
+    let put = |key: &str, value: Option<&str>| {
+        (key.as_bytes().to_vec(), value.map(|value| value.as_bytes().to_vec()))
+    };
+    map.apply(vec![put("a/1", Some("x")), put("a/2", Some("y")), put("b/1", Some("z"))]).unwrap();
+    map.apply(vec![put("a/1", None), put("a/3", None), put("a/3", Some("w"))]).unwrap();
+    let keys = |prefix: &str, after: &str, count| {
+        let page = map.page(prefix.as_bytes(), after.as_bytes(), count).unwrap();
+        page.into_iter().map(|(key, _)| String::from_utf8(key).unwrap()).collect::<Vec<_>>()
+    };
+    assert_eq!(keys("a/", "", 9), ["a/2", "a/3"]);
+    assert_eq!(keys("a/", "a/2", 9), ["a/3"]);
+    assert_eq!(keys("a/", "", 1), ["a/2"]);
+    assert_eq!(keys("b/", "", 9), ["b/1"]);
+    assert_eq!(map.find(b"a/2").unwrap().as_deref(), Some(&b"y"[..]));
+    assert_eq!(map.find(b"a/1").unwrap(), None);
 }

@@ -28,6 +28,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+#[cfg(test)]
+pub(crate) use map::check_map;
 pub use map::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put};
 pub(crate) use rows::describe_configs;
 pub use sled_map::SledMaps;

@@ -93,33 +93,14 @@ impl Map for SledMap {
 
 #[cfg(test)]
 mod tests {
-    use super::super::map::MemoryMap;
+    use super::super::map::{MemoryMap, check_map};
     use super::*;
-
-    fn check(map: &dyn Map) {
-        let put = |key: &str, value: Option<&str>| {
-            (key.as_bytes().to_vec(), value.map(|value| value.as_bytes().to_vec()))
-        };
-        map.apply(vec![put("a/1", Some("x")), put("a/2", Some("y")), put("b/1", Some("z"))])
-            .unwrap();
-        map.apply(vec![put("a/1", None), put("a/3", Some("w"))]).unwrap();
-        let keys = |prefix: &str, after: &str, count| {
-            let page = map.page(prefix.as_bytes(), after.as_bytes(), count).unwrap();
-            page.into_iter().map(|(key, _)| String::from_utf8(key).unwrap()).collect::<Vec<_>>()
-        };
-        assert_eq!(keys("a/", "", 9), ["a/2", "a/3"]);
-        assert_eq!(keys("a/", "a/2", 9), ["a/3"]);
-        assert_eq!(keys("a/", "", 1), ["a/2"]);
-        assert_eq!(keys("b/", "", 9), ["b/1"]);
-        assert_eq!(map.find(b"a/2").unwrap().as_deref(), Some(&b"y"[..]));
-        assert_eq!(map.find(b"a/1").unwrap(), None);
-    }
 
     #[test]
     fn maps_in_memory_and_on_disk_agree() {
-        check(&MemoryMap::default());
+        check_map(&MemoryMap::default());
         let dir = tempfile::tempdir().unwrap();
-        check(&*SledMaps.open(&dir.path().join("view")).unwrap());
+        check_map(&*SledMaps.open(&dir.path().join("view")).unwrap());
     }
 
     #[test]
@@ -129,7 +110,7 @@ mod tests {
         fs::write(&view, "no directory").unwrap();
         SledMaps.open(&view).unwrap_err();
         SledMaps.set_aside(&view).unwrap();
-        check(&*SledMaps.open(&view).unwrap());
+        check_map(&*SledMaps.open(&view).unwrap());
         SledMaps.set_aside(&view).unwrap();
         SledMaps.set_aside(&view).unwrap();
     }

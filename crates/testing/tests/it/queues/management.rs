@@ -27,6 +27,18 @@ async fn each_queue_of_a_topic_gets_all_records_from_its_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_queue_that_starts_at_the_end_gets_the_record_that_is_sent_right_after_its_creation() {
+    let (_cluster, client, _) = start(NewQueue::new()).await;
+    let new = NewQueue::new().topic("jobs").discard_dead_letters().start(Position::Latest);
+    for name in (0..20).map(|n| n.to_string()) {
+        let queue = client.queue(&name);
+        queue.create(new.clone()).await.unwrap();
+        send(&queue, &[&name]).await;
+        expect(&queue, &[&name]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn purged_records_stay_in_the_topic_and_a_seek_delivers_them() {
     let (_cluster, _, queue) = start(NewQueue::new()).await;
     send(&queue, &["a", "b", "c"]).await;
@@ -71,7 +83,7 @@ async fn invalid_requests_name_their_cause() {
         ("a b", NewQueue::new(), "invalid queue name"),
         ("own", NewQueue::new().dead_letter_queue("own"), "its own dead-letter queue"),
         ("lease", NewQueue::new().lease(day), "lease"),
-        ("window", NewQueue::new().dedup_window(day), "window"),
+        ("window", NewQueue::new().dedup_window(day * 8), "window"),
     ] {
         let error = client.queue(name).create(new).await.unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");

@@ -1,5 +1,6 @@
 //! Queues with the Rust client.
 
+mod deduplication;
 mod delivery;
 mod management;
 mod worker;

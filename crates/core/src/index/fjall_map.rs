@@ -1,0 +1,118 @@
+//! Implements [`Map`] with fjall. No other file uses fjall directly.
+//!
+//! Writes are not synced. A power loss takes the newest changes, and the log has those.
+
+use std::ops::Bound;
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, fs, io};
+
+use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+
+use crate::{Map, OpenMap, Pair, Put, SledMaps, limits};
+
+/// The size at which the write buffer is flushed. Writers wait while four are being flushed.
+const WRITE_BUFFER_BYTES: u64 = 16 << 20;
+
+/// The most that the store replays when it opens. This is fjall's minimum.
+const JOURNAL_BYTES_MAX: u64 = 64 << 20;
+
+const OPEN_FILES_MAX: usize = 32;
+
+/// Opens the metadata view with sled, and the record index with fjall.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskMaps;
+
+struct FjallMap {
+    rows: Keyspace,
+    database: Database,
+}
+
+impl OpenMap for DiskMaps {
+    fn open(&self, dir: &Path) -> io::Result<Arc<dyn Map>> {
+        SledMaps.open(dir)
+    }
+
+    fn set_aside(&self, dir: &Path) -> io::Result<()> {
+        SledMaps.set_aside(dir)
+    }
+
+    fn open_index(&self, dir: &Path) -> io::Result<Arc<dyn Map>> {
+        let database = Database::builder(dir)
+            .cache_size(limits::INDEX_CACHE_BYTES)
+            .max_journaling_size(JOURNAL_BYTES_MAX)
+            .max_cached_files(Some(OPEN_FILES_MAX))
+            .worker_threads(1)
+            .open()
+            .map_err(io::Error::other)?;
+        let options = || KeyspaceCreateOptions::default().max_memtable_size(WRITE_BUFFER_BYTES);
+        let rows = database.keyspace("rows", options).map_err(io::Error::other)?;
+        Ok(Arc::new(FjallMap { rows, database }))
+    }
+
+    /// The index can be large, so it is not kept for inspection.
+    fn delete_index(&self, dir: &Path) -> io::Result<()> {
+        match if dir.is_dir() { fs::remove_dir_all(dir) } else { fs::remove_file(dir) } {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        }
+    }
+}
+
+impl Map for FjallMap {
+    fn find(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.rows.get(key).map_err(io::Error::other)?.map(|value| value.to_vec()))
+    }
+
+    fn page(&self, prefix: &[u8], after: &[u8], count: usize) -> io::Result<Vec<Pair>> {
+        // With an upper bound, the search does not cross the deleted rows of other prefixes.
+        let (_, end) = fjall::util::prefix_to_range(prefix);
+        let range = self.rows.range((Bound::Excluded(after.max(prefix).into()), end));
+        let pairs = range.take(count).map(|row| row.into_inner().map_err(io::Error::other));
+        pairs.map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec()))).collect()
+    }
+
+    fn apply(&self, changes: Vec<Put>) -> io::Result<()> {
+        // A batch has one sequence number, so only the last change of each key may be in it.
+        let changes = std::collections::BTreeMap::from_iter(changes);
+        let mut batch = self.database.batch();
+        for (key, value) in changes {
+            match value {
+                Some(value) => batch.insert(&self.rows, key, value),
+                None => batch.remove(&self.rows, key),
+            }
+        }
+        batch.commit().map_err(io::Error::other)
+    }
+}
+
+impl fmt::Debug for FjallMap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("FjallMap").field(&self.rows.path()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::view::check_map;
+
+    #[test]
+    fn the_store_behaves_like_the_other_maps_and_keeps_its_rows() {
+        let dir = tempfile::tempdir().unwrap();
+        check_map(&*DiskMaps.open_index(dir.path()).unwrap());
+        let map = DiskMaps.open_index(dir.path()).unwrap();
+        assert_eq!(map.find(b"a/2").unwrap().as_deref(), Some(&b"y"[..]));
+    }
+
+    #[test]
+    fn a_store_that_cannot_be_opened_can_be_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let index = dir.path().join("index");
+        fs::write(&index, "no directory").unwrap();
+        DiskMaps.open_index(&index).unwrap_err();
+        DiskMaps.delete_index(&index).unwrap();
+        DiskMaps.delete_index(&index).unwrap();
+        check_map(&*DiskMaps.open_index(&index).unwrap());
+    }
+}
