@@ -130,7 +130,10 @@ fn first_caught(canary: &str, seconds: u64, jobs: usize) -> io::Result<Option<(u
             return Ok(None);
         }
         let ended = thread::scope(|scope| {
-            let run = |seed| scope.spawn(move || range::start(seed, seconds, Some(canary)));
+            let run = |seed| {
+                scope
+                    .spawn(move || range::start(seed, seconds, Some(&format!("--canary={canary}"))))
+            };
             let runs: Vec<_> = some.iter().map(|seed| run(*seed)).collect();
             runs.into_iter().map(|run| run.join().expect("it panics nowhere")).collect::<Vec<_>>()
         });

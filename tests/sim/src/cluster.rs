@@ -15,6 +15,7 @@ use crate::dice::{Dice, mix};
 use crate::disk::TracedDisk;
 use crate::flusher::SimFlusher;
 use crate::grouping::SESSION;
+use crate::index_store::IndexStore;
 use crate::kafka;
 use crate::network::HostNetwork;
 use crate::plan::Plan;
@@ -100,6 +101,7 @@ pub(crate) struct Machine {
     pub(crate) disk: TracedDisk,
     pub(crate) flusher: Arc<SimFlusher>,
     pub(crate) clock: SimClock,
+    pub(crate) index: IndexStore,
     pub(crate) network: HostNetwork,
     /// The operator's storms, shared by all machines.
     pub(crate) storms: Storms,
@@ -133,6 +135,7 @@ impl Machine {
             id,
             disk: TracedDisk::new(&name, trace.clone()),
             flusher: SimFlusher::new(Dice::new(plan.seed, &name), plan.flush_ms_max),
+            index: IndexStore::new(plan.seed, &name),
             clock: SimClock::default(),
             network: HostNetwork::new(&name, trace.clone()),
             storms,

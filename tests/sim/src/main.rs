@@ -38,6 +38,8 @@ mod grouping;
 #[cfg(tokio_unstable)]
 mod history;
 #[cfg(tokio_unstable)]
+mod index_store;
+#[cfg(tokio_unstable)]
 mod invariants;
 #[cfg(tokio_unstable)]
 mod kafka;

@@ -112,6 +112,13 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// Keeps the cluster and the faults, but runs only a queue and a light load of plain records.
+    pub(crate) fn focus_on_queues(&mut self) {
+        (self.groups, self.views, self.trims, self.transactions) = (false, false, false, false);
+        (self.queues, self.kafka) = (true, None);
+        (self.producers, self.partitions, self.records_per_second) = (1, 1, 25);
+    }
+
     /// Derives the plan for `seed` with a load of duration `length`. `calm` disables faults.
     pub(crate) fn new(seed: u64, length: Duration, calm: bool) -> Self {
         let mut dice = Dice::new(seed, "plan");

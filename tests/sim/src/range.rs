@@ -117,8 +117,8 @@ impl Outcome {
     }
 }
 
-/// Runs every seed and collects the results.
-pub(crate) fn run(seeds: Seeds, seconds: u64, jobs: usize) -> Outcome {
+/// Runs every seed with the command-line `flag`, and collects the results.
+pub(crate) fn run(seeds: Seeds, seconds: u64, flag: Option<&str>, jobs: usize) -> Outcome {
     let next = AtomicU64::new(seeds.first);
     let outcome = Outcome { seconds, ends: BTreeMap::new(), figures: Figures::default() };
     let outcome = Mutex::new(outcome);
@@ -130,7 +130,7 @@ pub(crate) fn run(seeds: Seeds, seconds: u64, jobs: usize) -> Outcome {
                     if seed >= seeds.end {
                         return;
                     }
-                    let (end, figures) = run_one(seed, seconds);
+                    let (end, figures) = run_one(seed, seconds, flag);
                     let mut outcome = outcome.lock().expect("nothing panics under it");
                     outcome.ends.insert(seed, end);
                     outcome.figures.add(figures);
@@ -142,8 +142,8 @@ pub(crate) fn run(seeds: Seeds, seconds: u64, jobs: usize) -> Outcome {
 }
 
 /// Runs one seed in its own process and prints its output without interleaving.
-fn run_one(seed: u64, seconds: u64) -> (End, Figures) {
-    match start(seed, seconds, None) {
+fn run_one(seed: u64, seconds: u64, flag: Option<&str>) -> (End, Figures) {
+    match start(seed, seconds, flag) {
         Ok(ended) => {
             eprint!("{}", String::from_utf8_lossy(&ended.stderr));
             let end = match ended.status.code() {
@@ -167,15 +167,15 @@ fn run_one(seed: u64, seconds: u64) -> (End, Figures) {
 /// normally takes a second or two, but far longer on a busy machine.
 const SECONDS_MAX: &str = "3600";
 
-/// Runs one seed in its own process, optionally with an injected bug.
-pub(crate) fn start(seed: u64, seconds: u64, canary: Option<&str>) -> io::Result<Output> {
+/// Runs one seed in its own process, optionally with one more command-line flag.
+pub(crate) fn start(seed: u64, seconds: u64, flag: Option<&str>) -> io::Result<Output> {
     // Time is simulated, so a low priority cannot affect the result.
     let mut command = Command::new("nice");
     command.args(["-n", "19", "timeout"]);
     // Use /proc, because a newer build may have replaced the executable on disk.
     command.args(["--signal=KILL", SECONDS_MAX, &format!("/proc/{}/exe", process::id())]);
     command.args(["--brief", "--seed", &seed.to_string(), "--seconds", &seconds.to_string()]);
-    command.args(canary.map(|canary| format!("--canary={canary}")));
+    command.args(flag);
     // Disable purging: the allocator's timer follows the simulated clock and would fire constantly.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
     // Disable huge pages: zeroing them takes a third of this short process's run time.

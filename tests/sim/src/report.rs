@@ -202,7 +202,7 @@ fn simulate(simulated: &Parts, seconds: u64, seeds: Seeds, jobs: usize) -> Prove
     for seeds in seeds.in_parts(SEEDS_AT_ONCE) {
         let name = format!("seeds {seeds} of {seconds} s");
         let counted = simulated.take(&name, || {
-            let range = range::run(seeds, seconds, jobs);
+            let range = range::run(seeds, seconds, None, jobs);
             range.tell();
             range.violates_nothing().then(|| range.figures())
         });

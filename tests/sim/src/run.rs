@@ -39,6 +39,9 @@ struct Arguments {
     /// Replace the seed's Kafka clients with gRPC clients
     #[arg(long, requires = "seed")]
     no_kafka: bool,
+    /// Give every seed a queue, in place of its groups, transactions and other optional workloads
+    #[arg(long, conflicts_with_all = ["canaries", "report"])]
+    only_queues: bool,
     /// Print the plan only on a violation, and omit network and disk operations from the trace
     #[arg(long, conflicts_with = "seeds")]
     brief: bool,
@@ -83,7 +86,10 @@ pub(crate) fn main() -> ExitCode {
     let What { seed, seeds, report, canaries: _ } = arguments.what;
     match (seed, seeds, report) {
         (Some(seed), _, _) => run_seed(seed, &arguments),
-        (None, Some(seeds), _) => range::run(seeds, arguments.seconds, jobs).tell(),
+        (None, Some(seeds), _) => {
+            let flag = arguments.only_queues.then_some("--only-queues");
+            range::run(seeds, arguments.seconds, flag, jobs).tell()
+        }
         (None, None, Some(seeds)) => report::run(seeds, arguments.seconds, jobs),
         (None, None, None) => canaries::run(arguments.seconds, jobs),
     }
@@ -98,6 +104,9 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
     logs::write_to(&trace);
     let mut plan = Plan::new(seed, Duration::from_secs(arguments.seconds), arguments.calm);
     plan.kafka.take_if(|_| arguments.no_kafka);
+    if arguments.only_queues {
+        plan.focus_on_queues();
+    }
     let history = Shared::default();
     end_at_a_panic(seed, &plan, &history, &trace, arguments.trace.clone());
     let clocks = mad_turmoil::time::SimClocksGuard::init();

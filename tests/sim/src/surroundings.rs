@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use tidelog_broker::MemoryMaps;
 use tidelog_raft::InlineExecutor;
 use tidelog_types::Timestamp;
 
@@ -64,7 +63,7 @@ pub(crate) fn of_broker(seed: u64, machine: &Machine) -> tidelog_broker::Environ
             boot: machine.disk.boots().to_string(),
         },
         network: Arc::new(machine.network.clone()),
-        maps: Arc::new(MemoryMaps),
+        maps: Arc::new(machine.index.clone()),
         log_filter: None,
         lock_data_dir: false,
         software: tidelog_broker::software(""),

@@ -13,7 +13,8 @@
 //! - `one_live_lease`: a lease has no effect once the job has been leased again.
 //! - `keys_stay_in_order`: an ordered queue delivers no job before the earlier ones of its key.
 //! - `dead_letters_are_exact`: exactly the poison jobs reach the dead-letter queue, and return from it.
-//! - `ids_are_written_once`: a job that is sent again within the window has one offset.
+//! - `ids_are_written_once`: a job that is sent again within the window has one offset, although
+//!   the index fails at random.
 
 mod ledger;
 mod worker;
@@ -70,10 +71,11 @@ impl Stage {
         let shop =
             Workshop { stage: &self, ledger: RefCell::default(), phase: Cell::new(Phase::Working) };
         // Timers follow the leader's clock. A jump can prolong a lease by hours, or end the
-        // deduplication window. Retention also ends that window.
+        // deduplication window.
         let jumps = self.plan.faults.iter().any(|fault| fault.kind == Kind::ClockJump);
+        let keeps_ids = !is_trimmed && !jumps;
         let foreman = async {
-            shop.send(&client.queue(JOBS), &mut dice).await;
+            shop.send(&client.queue(JOBS), keeps_ids, &mut dice).await;
             let is_drained = !jumps && shop.finish(&client).await;
             shop.phase.set(Phase::Done);
             is_drained
@@ -85,10 +87,7 @@ impl Stage {
             ("finished_jobs_stay_finished", ledger.delivery_after_finish()),
             ("one_live_lease", ledger.stale_lease()),
             ("keys_stay_in_order", is_ordered.then(|| ledger.overtaken_job()).flatten()),
-            (
-                "ids_are_written_once",
-                (!is_trimmed && !jumps).then(|| ledger.repeated_id()).flatten(),
-            ),
+            ("ids_are_written_once", keeps_ids.then(|| ledger.repeated_id()).flatten()),
         ];
         for (invariant, found) in checks {
             found.into_iter().for_each(|what| self.history.violated(invariant, what));
@@ -105,7 +104,9 @@ impl Stage {
     ) -> Result<(), Failure> {
         let new = NewQueue::new().partitions(2).replication_factor(self.plan.replicas);
         let new = new.ordered(is_ordered).lease(LEASE).delivery_limit(0);
-        let new = new.backoff_min(LOOK).backoff_max(LEASE).dedup_window(Duration::from_secs(3_600));
+        // Retention spares the window, so a trimmed queue gets a short one.
+        let window = Duration::from_secs(if is_trimmed { 5 } else { 3_600 });
+        let new = new.backoff_min(LOOK).backoff_max(LEASE).dedup_window(window);
         while let Err(err) = client.queue(JOBS).create(new.clone()).await {
             self.trace.line(format_args!("foreman not created: {err}"));
             sleep(LOOK).await;
@@ -122,8 +123,10 @@ impl Stage {
 }
 
 impl Workshop<'_> {
-    /// Sends jobs until the load ends. Each is sent again until it is confirmed.
-    async fn send(&self, queue: &Queue, dice: &mut Dice) {
+    /// Sends jobs until the load ends. Each is sent again until it is confirmed. With `repeats`,
+    /// some are sent once more at any later time.
+    async fn send(&self, queue: &Queue, repeats: bool, dice: &mut Dice) {
+        let mut confirmed = Vec::new();
         for id in 0.. {
             let job = Job { id, key: dice.within(0..12), is_poison: dice.percent(5) };
             let mut message =
@@ -131,20 +134,31 @@ impl Workshop<'_> {
             if dice.percent(10) {
                 message = message.delay(dice.ms(0..1_000));
             }
-            loop {
-                if now() >= self.stage.plan.end {
-                    return;
-                }
-                match queue.send(message.clone()).await {
-                    Ok(sent) => {
-                        break self.ledger.borrow_mut().sent(job, (sent.partition, sent.offset));
-                    }
-                    Err(err) => self.stage.trace.line(format_args!("job {id} not sent: {err}")),
-                }
-                sleep(LOOK).await;
+            if !self.send_until_confirmed(queue, job, &message).await {
+                return;
+            }
+            confirmed.push((job, message));
+            if repeats && dice.percent(20) {
+                let (job, message) = &confirmed[dice.within(0..id + 1) as usize];
+                self.send_until_confirmed(queue, *job, message).await;
             }
             sleep(dice.ms(0..300)).await;
         }
+    }
+
+    /// Returns false if the load ends first.
+    async fn send_until_confirmed(&self, queue: &Queue, job: Job, message: &Message) -> bool {
+        while now() < self.stage.plan.end {
+            match queue.send(message.clone()).await {
+                Ok(sent) => {
+                    self.ledger.borrow_mut().sent(job, (sent.partition, sent.offset));
+                    return true;
+                }
+                Err(err) => self.stage.trace.line(format_args!("job {job} not sent: {err}")),
+            }
+            sleep(LOOK).await;
+        }
+        false
     }
 
     /// Waits for the workers, checks the dead letters and redrives them. Returns false if a queue did
