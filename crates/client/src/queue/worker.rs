@@ -108,7 +108,7 @@ impl<H: Handler> Worker<H> {
                 () = finish(&mut run.renewing) => {}
                 Some(Ok(result)) = run.handlers.join_next() => run.handled(result),
                 (actions, result) = finish(&mut run.settling) => run.settled(actions, result),
-                jobs = finish(&mut run.receiving) => run.received(jobs),
+                jobs = finish(&mut run.receiving) => run.received(jobs, self.concurrency),
                 Some(()) = OptionFuture::from(stale_at.map(sleep_until)) => run.release_prefetched(),
             }
         }
@@ -124,9 +124,11 @@ struct Run {
     /// The leases to renew: those of `prefetch`, `handlers`, `results` and `settling`.
     held: BTreeSet<Receipt>,
     prefetch: Prefetch,
-    /// The unhandled records that were delivered before. One of them may have crashed a worker, so
-    /// nothing is prefetched that would fail with it.
-    redelivered: BTreeSet<Receipt>,
+    /// The unhandled records that have failed before. They may have been prefetched by a worker that
+    /// one of them crashed, so a worker holds no more of them than it handles at once.
+    suspects: BTreeSet<Receipt>,
+    /// Until when nothing is prefetched, because too many such records have arrived.
+    careful_until: Option<Instant>,
     handlers: JoinSet<(Receipt, Action, Duration)>,
     /// The results that wait for the next Settle.
     results: Actions,
@@ -157,17 +159,16 @@ impl Run {
 
     fn release_prefetched(&mut self) {
         for Job { receipt, .. } in self.prefetch.reset() {
-            self.redelivered.remove(&receipt);
+            self.suspects.remove(&receipt);
             self.results.push((receipt, Action::Release(Duration::ZERO)));
         }
     }
 
     /// How many records to ask for.
     fn room(&self, concurrency: usize, prefetch_max: usize) -> usize {
-        let ahead = match self.redelivered.is_empty() {
-            true => self.prefetch.target(concurrency).min(prefetch_max),
-            false => 0,
-        };
+        let is_careful = self.careful_until.is_some_and(|time| time > Instant::now());
+        let ahead =
+            if is_careful { 0 } else { self.prefetch.target(concurrency).min(prefetch_max) };
         // Refill in batches, not after every record.
         if self.prefetch.len() > ahead / 2 {
             return 0;
@@ -200,20 +201,25 @@ impl Run {
         }
     }
 
-    fn received(&mut self, jobs: Result<Vec<Job>, Error>) {
+    fn received(&mut self, jobs: Result<Vec<Job>, Error>, concurrency: usize) {
         let jobs = jobs.unwrap_or_else(|error| {
             self.failed(error);
             Vec::new()
         });
         for job in jobs {
             self.held.insert(job.receipt);
-            self.redelivered.extend((job.delivery_count > 1).then_some(job.receipt));
+            if job.failures > 0 && self.suspects.len() >= concurrency {
+                self.careful_until = Some(Instant::now() + PAUSE);
+                self.results.push((job.receipt, Action::Release(Duration::ZERO)));
+                continue;
+            }
+            self.suspects.extend((job.failures > 0).then_some(job.receipt));
             self.prefetch.push(job);
         }
     }
 
     fn handled(&mut self, (receipt, action, duration): (Receipt, Action, Duration)) {
-        self.redelivered.remove(&receipt);
+        self.suspects.remove(&receipt);
         self.prefetch.record_duration(duration);
         if matches!(action, Action::Release(_)) {
             self.paused_until = Some(Instant::now() + PAUSE);

@@ -5,19 +5,23 @@
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, fs, io};
 
-use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use crate::{Map, OpenMap, Pair, Put, SledMaps, limits};
 
-/// The size at which the write buffer is flushed. Writers wait while four are being flushed.
+/// The size at which the write buffer is flushed.
 const WRITE_BUFFER_BYTES: u64 = 16 << 20;
 
 /// The most that the store replays when it opens. This is fjall's minimum.
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
 
 const OPEN_FILES_MAX: usize = 32;
+
+/// A single thread would not flush while it compacts, and the write buffer would grow without bound.
+const WORKER_THREADS: usize = 2;
 
 /// Opens the metadata view with sled, and the record index with fjall.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +46,7 @@ impl OpenMap for DiskMaps {
             .cache_size(limits::INDEX_CACHE_BYTES)
             .max_journaling_size(JOURNAL_BYTES_MAX)
             .max_cached_files(Some(OPEN_FILES_MAX))
-            .worker_threads(1)
+            .worker_threads(WORKER_THREADS)
             .open()
             .map_err(io::Error::other)?;
         let options = || KeyspaceCreateOptions::default().max_memtable_size(WRITE_BUFFER_BYTES);
@@ -56,6 +60,19 @@ impl OpenMap for DiskMaps {
             Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         }
+    }
+}
+
+impl FjallMap {
+    /// A commit waits while fjall has 4 write buffers to flush or 30 runs to compact, and would wait
+    /// forever if a disk error then ended its threads. So wait just below those limits, where
+    /// `persist` reports such an error.
+    fn wait_for_room(&self) -> io::Result<()> {
+        while self.rows.sealed_memtable_count() >= 2 || self.rows.l0_table_count() >= 27 {
+            self.database.persist(PersistMode::Buffer).map_err(io::Error::other)?;
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Ok(())
     }
 }
 
@@ -73,6 +90,7 @@ impl Map for FjallMap {
     }
 
     fn apply(&self, changes: Vec<Put>) -> io::Result<()> {
+        self.wait_for_room()?;
         // A batch has one sequence number, so only the last change of each key may be in it.
         let changes = std::collections::BTreeMap::from_iter(changes);
         let mut batch = self.database.batch();

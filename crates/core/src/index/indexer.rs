@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
+use super::ids::{self, Step};
 use super::rows::{self, Position};
 use super::{Lookup, store, unavailable, window};
 use crate::api::position::read_error;
@@ -35,8 +36,8 @@ struct Indexer {
     core: Arc<Core>,
     cluster: Arc<Cluster>,
     group: RaftGroupId,
-    /// The replica whose log `position` has been checked against.
-    replica: Weak<Replica>,
+    /// The replica that `position` was checked against, and how often the store had been deleted.
+    source: (Weak<Replica>, u64),
     position: Option<Position>,
     pause: ReadPause,
     sweep_at: Instant,
@@ -51,8 +52,8 @@ pub(super) async fn run(
     mut lookups: mpsc::Receiver<Lookup>,
 ) {
     let (stopped, sweep_at) = (core.stopped(), Instant::now() + SWEEP_INTERVAL_MIN);
-    let (replica, position, pause, swept) = Default::default();
-    let mut indexer = Indexer { core, cluster, group, replica, position, pause, sweep_at, swept };
+    let (source, position, pause, swept) = Default::default();
+    let mut indexer = Indexer { core, cluster, group, source, position, pause, sweep_at, swept };
     tokio::select! {
         biased;
         () = stopped => {}
@@ -72,8 +73,7 @@ impl Indexer {
                 () = sleep_until(due) => None,
             };
             has_responded = lookup.is_some();
-            let window = window(&self.cluster.machine(), self.group.topic);
-            let Some((window, replica)) = window.zip(self.cluster.hosted.find(self.group)) else {
+            let Some(window) = self.window() else {
                 drop(lookup);
                 self.delete().await;
                 if self.core.index.indexers.retire(&self.group, lookups) {
@@ -82,10 +82,15 @@ impl Indexer {
                 due = Instant::now() + POLL_INTERVAL;
                 continue;
             };
-            if !self.replica.ptr_eq(&Arc::downgrade(&replica)) {
-                (self.replica, self.position) = (Arc::downgrade(&replica), None);
+            let replica = self.cluster.hosted.find(self.group);
+            let source = (
+                replica.as_ref().map(Arc::downgrade).unwrap_or_default(),
+                self.core.index.store.deletions(),
+            );
+            if !self.source.0.ptr_eq(&source.0) || self.source.1 != source.1 {
+                (self.source, self.position) = (source, None);
             }
-            match (replica.partition(), lookup) {
+            match (replica.as_ref().and_then(|it| it.partition()), lookup) {
                 (Some(partition), Some(lookup)) => self.respond(partition, window, lookup).await,
                 (Some(partition), None) => {
                     due = self.work(partition, window).await.unwrap_or_else(|err| {
@@ -96,6 +101,16 @@ impl Indexer {
                 (None, _) => due = Instant::now() + POLL_INTERVAL,
             }
         }
+    }
+
+    /// The window, while the partition is indexed on this broker. Its replica may be closed for a
+    /// while, for example during a repair, and keeps its rows meanwhile.
+    fn window(&self) -> Option<Duration> {
+        let machine = self.cluster.machine();
+        let is_assigned =
+            machine.partition(self.group).is_some_and(|it| machine.belongs_on(self.cluster.me, it));
+        window(&machine, self.group.topic)
+            .filter(|_| is_assigned || self.cluster.hosted.find(self.group).is_some())
     }
 
     async fn respond(&mut self, partition: &Partition, window: Duration, lookup: Lookup) {
@@ -189,12 +204,18 @@ impl Indexer {
             self.position = None;
             return Err(unavailable("the log was trimmed"));
         }
-        let slot = Arc::clone(&self.core.decompression_slots).acquire_owned().await;
+        // Other topics need the slot too, so it is not held while the store may stall.
+        let slot = match batches.iter().any(ids::is_compressed) {
+            true => Arc::clone(&self.core.decompression_slots).acquire_owned().await.ok(),
+            false => None,
+        };
         let (since, now) = (self.start_of(window), self.core.now());
-        let advanced = store::with(&self.core, move |map| {
+        let step = self.core.env.blocking(move || {
             let _slot = slot;
-            position.advance(map, batches, since, now)
+            Step::decode(batches, since, now)
         });
+        let step = step.await.map_err(unavailable)?;
+        let advanced = store::with(&self.core, move |map| position.advance(map, step));
         let position = advanced.await?.ok_or_else(|| self.start_again())?;
         Ok(*self.position.insert(position))
     }
@@ -213,7 +234,7 @@ impl Indexer {
     async fn delete(&mut self) {
         self.position = None;
         let (group, mut next) = (self.group, store::exists(&self.core).await.then(Vec::new));
-        while let Some(after) = next {
+        while let Some(after) = next.filter(|_| self.window().is_none()) {
             let deleted = store::with(&self.core, move |map| rows::delete(map, group, &after));
             next = deleted.await.unwrap_or_default();
             tokio::time::sleep(SWEEP_PAUSE).await;
@@ -241,5 +262,5 @@ async fn fits(partition: &Partition, position: Position) -> Result<bool, Error> 
     let batches = partition.read_shared(&mut ReadPause::default(), last, 1).await;
     let batch = batches.map_err(|err| read_error(&err))?.into_iter().next();
     let batch = batch.filter(|batch| batch.next_offset() == position.next);
-    Ok(batch.map(|batch| rows::crc(&batch.into_bytes())) == position.last_crc)
+    Ok(batch.map(|batch| ids::crc(&batch.into_bytes())) == position.last_crc)
 }

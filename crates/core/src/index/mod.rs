@@ -7,6 +7,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `indexer` | the task of one partition, which follows its log and answers lookups |
+//! | `ids` | finds the ids in batches |
 //! | `rows` | the format of the rows, and the operations on them |
 //! | `store` | opens the store, and replaces it after a failure |
 //! | `fjall_map` | the store on disk |
@@ -19,6 +20,7 @@
 //! - A lookup covers the log up to the offset that the caller names, or it fails.
 
 mod fjall_map;
+mod ids;
 mod indexer;
 mod rows;
 mod store;

@@ -11,10 +11,10 @@
 use std::io;
 
 use bytes::Bytes;
-use tidelog_types::batch::{self, BatchError, BatchKind, Info, SharedBatch};
-use tidelog_types::{Offset, RaftGroupId, Timestamp, queue};
+use tidelog_types::{Offset, RaftGroupId, Timestamp};
 
-use crate::{Map, Put, limits};
+use super::ids::Step;
+use crate::Map;
 
 const POSITION: u8 = b'p';
 const ID: u8 = b'i';
@@ -47,32 +47,17 @@ impl Position {
         Ok(map.find(&prefix(POSITION, group))?.and_then(decode))
     }
 
-    /// Indexes the first of `batches`, and as many more as fit in a step. Ignores records from before
-    /// `since`. Returns `None` if the store has lost the rows up to this position.
-    pub(super) fn advance(
-        mut self,
-        map: &dyn Map,
-        batches: Vec<SharedBatch>,
-        since: Timestamp,
-        now: Timestamp,
-    ) -> io::Result<Option<Self>> {
+    /// Adds the ids of a step. Returns `None` if the store has lost the rows up to this position.
+    pub(super) fn advance(mut self, map: &dyn Map, step: Step) -> io::Result<Option<Self>> {
         if !self.is_current(map)? {
             return Ok(None);
         }
-        let mut rows = Vec::new();
-        for batch in batches {
-            let (kind, next, bytes) = (batch.kind(), batch.next_offset(), batch.into_bytes());
-            // An id in a transaction suppresses nothing, because the transaction may abort.
-            if kind == BatchKind::Plain {
-                // A queue's own batches are always readable. Another one must not block the queue.
-                drop(self.add_ids(&bytes, since, now, &mut rows));
-            }
-            (self.next, self.last_crc) = (next, Some(crc(&bytes)));
-            if rows.len() >= ROWS_PER_STEP {
-                break;
-            }
-        }
-        let crc = self.last_crc.unwrap_or_default().to_be_bytes();
+        let row = |(id, offset, time): (Vec<u8>, Offset, Timestamp)| {
+            (self.id_key(&id), Some([offset.0.to_be_bytes(), time.0.to_be_bytes()].concat()))
+        };
+        let mut rows = Vec::from_iter(step.ids.into_iter().map(row));
+        (self.next, self.last_crc) = (step.next, Some(step.last_crc));
+        let crc = step.last_crc.to_be_bytes();
         let value = [&self.generation.to_be_bytes()[..], &self.next.0.to_be_bytes(), &crc].concat();
         rows.push((prefix(POSITION, self.group), Some(value)));
         map.apply(rows).map(|()| Some(self))
@@ -115,35 +100,9 @@ impl Position {
         Ok(self.last_crc.is_none() || Self::load(map, self.group)? == Some(*self))
     }
 
-    fn add_ids(
-        &self,
-        batch: &Bytes,
-        since: Timestamp,
-        now: Timestamp,
-        rows: &mut Vec<Put>,
-    ) -> Result<(), BatchError> {
-        for record in batch::records(batch, limits::DECOMPRESSED_BYTES_MAX)? {
-            let record = record?;
-            let header = record.headers.iter().rfind(|it| it.name.as_str() == queue::ID);
-            let id = header.and_then(|it| it.value.as_deref()).unwrap_or_default();
-            if (1..=limits::RECORD_ID_BYTES_MAX).contains(&id.len()) && record.timestamp >= since {
-                // A producer's clock cannot keep an id for longer than the window.
-                let time = record.timestamp.min(now);
-                let value = [record.offset.0.to_be_bytes(), time.0.to_be_bytes()].concat();
-                rows.push((self.id_key(id), Some(value)));
-            }
-        }
-        Ok(())
-    }
-
     fn id_key(&self, id: &[u8]) -> Vec<u8> {
         [&prefix(ID, self.group), &self.generation.to_be_bytes()[..], id].concat()
     }
-}
-
-/// The CRC in a batch's header.
-pub(super) fn crc(batch: &[u8]) -> u32 {
-    Info::read(batch).map_or(0, |info| info.crc)
 }
 
 /// The partitions that have rows.
@@ -182,7 +141,8 @@ fn decode_id(value: &[u8]) -> io::Result<(Offset, Timestamp)> {
 
 #[cfg(test)]
 mod tests {
-    use tidelog_types::batch::{Builder, Codec, NewRecord};
+    use tidelog_types::batch::{Builder, Codec, NewRecord, SharedBatch};
+    use tidelog_types::queue;
 
     use super::*;
     use crate::MemoryMap;
@@ -199,7 +159,7 @@ mod tests {
             builder.push(&NewRecord { key: None, value: None, headers, timestamp }).unwrap();
         }
         let batch = SharedBatch::new(builder.finish(Codec::Gzip, None).unwrap(), at.next, 1);
-        at.advance(map, vec![batch], Timestamp(0), NOW).unwrap()
+        at.advance(map, Step::decode(vec![batch], Timestamp(0), NOW)).unwrap()
     }
 
     fn find(map: &MemoryMap, at: Position, id: &'static str, since: i64) -> Option<u64> {

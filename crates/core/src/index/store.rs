@@ -3,10 +3,12 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
+use std::time::Duration;
 
 use tidelog_types::sync::RwLockExt;
+use tokio::time::timeout;
 use tracing::warn;
 
 use super::unavailable;
@@ -14,6 +16,9 @@ use crate::{Core, Environment, Error, Map, OpenMap};
 
 /// The store's folder in the data directory.
 const DIR: &str = "index";
+
+/// Closing waits for a running compaction, which can take minutes. The process may exit without it.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A broker's store.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +30,7 @@ struct Shared {
     map: RwLock<Option<Arc<dyn Map>>>,
     is_used: AtomicBool,
     is_closed: AtomicBool,
+    deletions: AtomicU64,
 }
 
 /// Runs `work` on a blocking thread. If it fails, the next call finds an empty store.
@@ -56,12 +62,18 @@ fn dir(core: &Core) -> PathBuf {
 }
 
 impl Store {
+    /// How often the store has been deleted after a failure.
+    pub(super) fn deletions(&self) -> u64 {
+        self.0.deletions.load(Ordering::SeqCst)
+    }
+
     /// Waits for the running operations, and refuses all later ones.
     pub(super) async fn close(&self, env: &Environment) {
         let shared = Arc::clone(&self.0);
         shared.is_closed.store(true, Ordering::SeqCst);
         if shared.is_used.load(Ordering::SeqCst) {
-            drop(env.blocking(move || *shared.map.write_locked() = None).await);
+            let close = env.blocking(move || *shared.map.write_locked() = None);
+            drop(timeout(CLOSE_TIMEOUT, close).await);
         }
     }
 }
@@ -92,6 +104,7 @@ impl Shared {
         if !self.is_closed.load(Ordering::SeqCst) {
             warn!(err = %cause, "the record index failed, rebuilding it");
             *map = None;
+            self.deletions.fetch_add(1, Ordering::SeqCst);
             if let Err(err) = maps.delete_index(dir) {
                 warn!(%err, "cannot delete the record index");
             }

@@ -52,7 +52,7 @@ use crate::tasks::Tasks;
 #[derive(Debug, Default)]
 pub(crate) struct QueueRuntime {
     dispatchers: Tasks<RaftGroupId, leader::Job>,
-    gates: Tasks<(QueueId, RaftGroupId), leader::dedup::Append>,
+    gates: Tasks<RaftGroupId, leader::dedup::Append>,
     publishers: Tasks<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
     /// The connections that may own exclusive queues.
     owners: Mutex<BTreeSet<u64>>,

@@ -29,7 +29,8 @@ impl Partition {
         if self.replica.leadership.borrow().role != Role::Leader {
             return;
         }
-        // If the clock has jumped ahead, don't delete by age. Apply only the size limit.
+        // If the clock has jumped ahead, don't delete by age. The size limit still applies, unless
+        // the partition has a minimum age.
         let by = now.unwrap_or(Timestamp(i64::MIN));
         let due = |config: PartitionConfig| {
             let mut to = log.retention(by, config.retention, config.retention_bytes);

@@ -29,6 +29,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(in crate::queues) struct Append {
     cx: Context,
+    queue: QueueId,
     records: Vec<Bytes>,
     reply: Reply,
 }
@@ -44,21 +45,21 @@ pub(super) async fn append(
     queue: QueueId,
     records: Vec<Bytes>,
 ) -> Result<DispatchResponse, Error> {
-    let (key, core) = ((queue, cx.partition.group()), Arc::clone(&cx.core));
+    let (key, core) = (cx.partition.group(), Arc::clone(&cx.core));
     let gate = core.queues.gates.get_or_spawn(key, |appends| run(Arc::clone(&core), key, appends));
     let (reply, response) = oneshot::channel();
-    gate.send(Append { cx, records, reply }).await.map_err(|_| interrupted())?;
+    gate.send(Append { cx, queue, records, reply }).await.map_err(|_| interrupted())?;
     response.await.map_err(|_| interrupted())?
 }
 
-async fn run(core: Arc<Core>, key: (QueueId, RaftGroupId), mut appends: mpsc::Receiver<Append>) {
+async fn run(core: Arc<Core>, key: RaftGroupId, mut appends: mpsc::Receiver<Append>) {
     let mut gate = Gate { confirmed: None };
     let serve = async {
         loop {
             match timeout(IDLE_TIMEOUT, appends.recv()).await {
                 Ok(Some(Append { reply, .. })) if reply.is_closed() => {}
-                Ok(Some(Append { cx, records, reply })) => {
-                    let results = gate.append(&cx, key.0, records).await;
+                Ok(Some(Append { cx, queue, records, reply })) => {
+                    let results = gate.append(&cx, queue, records).await;
                     drop(reply.send(
                         results.map(|results| DispatchResponse { results, ..Default::default() }),
                     ));

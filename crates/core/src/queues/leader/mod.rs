@@ -121,7 +121,7 @@ pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
         }
         core.queues.dispatchers.retain(|_| true);
         core.queues.publishers.retain(|(queue, _)| queues.get(*queue).is_some());
-        core.queues.gates.retain(|(queue, _)| queues.get(*queue).is_some());
+        core.queues.gates.retain(|group| queues.on_topic(group.topic).next().is_some());
         if let Ok(Err(_)) = timeout(SUPERVISION_INTERVAL, metadata.changed()).await {
             return;
         }

@@ -115,3 +115,14 @@ async fn retention_spares_the_window() {
     eventually("retention has run", async || read(&client, "trimmed").await.len() < 4).await;
     assert_eq!(read(&client, "jobs").await.len(), 8);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_queues_of_a_topic_share_its_ids() {
+    let (_cluster, client, first) = start(NewQueue::new().dedup_window(WEEK)).await;
+    let second = client.queue("second");
+    second.create(NewQueue::new().topic("jobs").dedup_window(WEEK)).await.unwrap();
+    for offset in 0..20 {
+        let id = offset.to_string();
+        assert_eq!(tokio::join!(send_id(&first, &id), send_id(&second, &id)), (offset, offset));
+    }
+}
