@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use tidelog_broker::ConfigSpec;
+use tidelog_broker::config::convert_units;
 
-use super::units::convert_units;
 use crate::terminal::{Color, warn};
 
 /// Returns a value in the spelling that brokers report, so that equivalent values compare equal.

@@ -14,7 +14,6 @@ mod load;
 mod planned_move;
 mod replication_factor;
 mod trim;
-mod units;
 mod view;
 
 use std::process::ExitCode;

@@ -1,10 +1,11 @@
 //! Converts topic config values with units to the plain numbers that brokers accept.
 
-use tidelog_broker::config::{parse_duration, parse_size};
+use super::{parse_duration, parse_size};
 
 /// Converts `7d` to 604800000 if the key ends in `.ms`, and `64MiB` to 67108864 if it ends in
 /// `.bytes`. Any other value is returned unchanged, for the broker to validate.
-pub(crate) fn convert_units(key: &str, value: &str) -> String {
+#[must_use]
+pub fn convert_units(key: &str, value: &str) -> String {
     let number = match key.rsplit_once('.') {
         Some((_, "ms")) => milliseconds(value),
         Some((_, "bytes")) => parse_size(value).ok(),
