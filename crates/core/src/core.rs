@@ -11,6 +11,7 @@ use tidelog_types::{ErrorCode, Timestamp};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
+use crate::activity::Activity;
 use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
 use crate::bootstrap::identity::Identity;
@@ -54,6 +55,8 @@ pub struct Core {
     pub(crate) queues: QueueRuntime,
     /// The index of record ids.
     pub(crate) index: Index,
+    /// The samples for the console.
+    pub(crate) activity: Activity,
     /// The memory budget for produced batches that are waiting for an ack.
     pub(crate) in_flight: Arc<Budget>,
     /// The memory budget for batches that were read for consumers but not sent yet.
@@ -118,6 +121,7 @@ impl Core {
             completions: Completions::default(),
             queues: QueueRuntime::default(),
             index: Index::default(),
+            activity: Activity::default(),
             in_flight: Budget::new(in_flight.bytes()),
             fetched: Budget::new(fetched.bytes()),
             subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),
@@ -205,6 +209,20 @@ impl Core {
     /// The effective configuration of the Kafka listener.
     pub const fn kafka_config(&self) -> &KafkaConfig {
         &self.config.kafka
+    }
+
+    /// Whether the console answers requests for `host`, a name or an address without a port.
+    ///
+    /// While anonymous clients have access, it answers only to known names. Otherwise a web page
+    /// could point a name of its own at the broker, and use it from the visitor's browser.
+    pub fn is_console_host(&self, host: &str) -> bool {
+        let settings = &self.config;
+        let bound = settings.console.bind.as_ref().map(|bind| bind.host.as_str());
+        let mut names =
+            [Some("localhost"), bound, settings.console_host.as_deref()].into_iter().flatten();
+        (self.authorization() == AuthorizationMode::Enforce && !settings.security.anonymous_clients)
+            || host.parse::<std::net::IpAddr>().is_ok()
+            || names.any(|name| name.eq_ignore_ascii_case(host))
     }
 
     /// The counters of the Kafka listener.

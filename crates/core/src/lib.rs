@@ -55,6 +55,7 @@
 //!   down, and consumers get smaller responses.
 //! - All I/O, time and randomness come from the [`Environment`], so a simulation is repeatable.
 
+pub mod activity;
 mod api;
 pub mod auth;
 mod bootstrap;

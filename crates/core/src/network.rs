@@ -57,6 +57,8 @@ pub enum Endpoint {
     Amqp,
     /// The JSON protocol of Amazon SQS.
     Sqs,
+    /// HTTP for the web console and its JSON API.
+    Console,
 }
 
 impl Endpoint {
@@ -70,6 +72,7 @@ impl Endpoint {
             Self::Kafka => "kafka",
             Self::Amqp => "amqp",
             Self::Sqs => "sqs",
+            Self::Console => "console",
         }
     }
 }

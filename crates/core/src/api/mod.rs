@@ -5,6 +5,7 @@
 //! names, before it reveals whether any of them exists.
 
 pub mod admin;
+mod at_leaders;
 mod calls;
 pub(crate) mod cluster;
 pub(crate) mod fetch;

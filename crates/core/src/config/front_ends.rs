@@ -16,7 +16,7 @@ pub struct OptionalListener {
 impl Settings {
     /// The listeners that are off by default, with the addresses of those that are on.
     #[must_use]
-    pub fn optional_listeners(&self) -> [(Endpoint, Option<ListenerConfig>); 3] {
+    pub fn optional_listeners(&self) -> [(Endpoint, Option<ListenerConfig>); 4] {
         let of = |it: &OptionalListener| {
             it.bind.clone().map(|bind| ListenerConfig { bind, advertised: None })
         };
@@ -24,14 +24,16 @@ impl Settings {
             (Endpoint::Kafka, self.kafka.listener()),
             (Endpoint::Amqp, of(&self.amqp)),
             (Endpoint::Sqs, of(&self.sqs)),
+            (Endpoint::Console, of(&self.console)),
         ]
     }
 
     /// The TLS settings of every listener, whether or not it is on.
     pub(crate) fn all_tls(&self) -> impl Iterator<Item = (Endpoint, &ListenerTls)> {
-        self.tls
-            .listeners()
-            .into_iter()
-            .chain([(Endpoint::Amqp, &self.amqp.tls), (Endpoint::Sqs, &self.sqs.tls)])
+        self.tls.listeners().into_iter().chain([
+            (Endpoint::Amqp, &self.amqp.tls),
+            (Endpoint::Sqs, &self.sqs.tls),
+            (Endpoint::Console, &self.console.tls),
+        ])
     }
 }

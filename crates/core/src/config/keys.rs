@@ -179,6 +179,20 @@ keys! {
     "Like `listener.client.tls.client_ca`, for the SQS listener."
     "listener.sqs.tls.client_auth": ClientAuth = sqs.tls.client_auth;
     "Like `listener.client.tls.client_auth`, for the SQS listener."
+    "listener.console.bind": Option<HostPort> = console.bind;
+    "The address on which the broker serves the [web console](console.md) and its JSON API. Without it, the console is off."
+    "listener.console.host": Option<String> = console_host;
+    "The host name in the console's URL. While anonymous clients have access, the console answers only to this name, the host in `bind`, `localhost` and IP addresses."
+    "listener.console.tls.mode": TlsMode = console.tls.mode;
+    "Like `listener.client.tls.mode`, for the console listener."
+    "listener.console.tls.cert": Option<PathBuf> = console.tls.cert;
+    "Like `listener.client.tls.cert`, for the console listener."
+    "listener.console.tls.key": Option<PathBuf> = console.tls.key;
+    "Like `listener.client.tls.key`, for the console listener."
+    "listener.console.tls.client_ca": Option<PathBuf> = console.tls.client_ca;
+    "Like `listener.client.tls.client_ca`, for the console listener."
+    "listener.console.tls.client_auth": ClientAuth = console.tls.client_auth;
+    "Like `listener.client.tls.client_auth`, for the console listener."
     "security.authorization": AuthorizationMode = security.authorization;
     "With `off`, every client is anonymous and may do everything. With `enforce`, clients must authenticate and may do only what an [ACL](access-control.md) allows. `warn` is the step between: it checks the credentials that clients present, and records what `enforce` would deny."
     "security.admin_token_sha256": Vec<TokenHash> = security.admin_token_sha256;

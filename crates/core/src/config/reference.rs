@@ -71,6 +71,7 @@ mod tests {
         config.listener.internal.advertised.clone_from(&dial);
         config.kafka.bind.clone_from(&dial);
         (config.amqp.bind, config.sqs.bind) = (dial.clone(), dial.clone());
+        (config.console.bind, config.console_host) = (dial.clone(), Some("h".to_owned()));
         config.kafka.advertised.clone_from(&dial);
         config.listener.http.advertised = dial;
         let tls = &mut config.tls;
@@ -83,6 +84,7 @@ mod tests {
             listener.client_auth = crate::config::ClientAuth::Required;
         }
         (config.amqp.tls, config.sqs.tls) = (config.tls.kafka.clone(), config.tls.kafka.clone());
+        config.console.tls = config.tls.kafka.clone();
         config.security.admin_token_sha256 = vec![crate::config::TokenHash::of("t")];
         config.security.admins = vec!["User:a".to_owned()];
         let oidc = &mut config.security.oidc;

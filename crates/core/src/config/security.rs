@@ -169,6 +169,7 @@ impl Settings {
             Endpoint::Kafka => (self.kafka.bind.as_ref()?, &self.tls.kafka),
             Endpoint::Amqp => (self.amqp.bind.as_ref()?, &self.amqp.tls),
             Endpoint::Sqs => (self.sqs.bind.as_ref()?, &self.sqs.tls),
+            Endpoint::Console => (self.console.bind.as_ref()?, &self.console.tls),
             Endpoint::Http => return None,
         };
         let is_enforced =

@@ -35,6 +35,10 @@ pub struct Settings {
     pub amqp: OptionalListener,
     /// The keys in `listener.sqs`.
     pub sqs: OptionalListener,
+    /// The keys in `listener.console`, except for its host.
+    pub console: OptionalListener,
+    /// `listener.console.host`.
+    pub console_host: Option<String>,
 }
 
 /// The limits of transactions.
@@ -139,6 +143,10 @@ impl Settings {
         let mut text = self.config.print();
         for (name, listener) in self.optional_listeners() {
             text.extend(listener.map(|listener| section(&format!("listener.{name}"), &listener)));
+            let has_host = name == Endpoint::Console && self.console.bind.is_some();
+            if let Some(host) = self.console_host.as_deref().filter(|_| has_host) {
+                text += &format!("host = {}\n", toml::Value::from(host));
+            }
         }
         for (name, tls) in self.all_tls() {
             if *tls != ListenerTls::default() {

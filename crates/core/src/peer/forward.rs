@@ -67,10 +67,12 @@ rpcs! {
     WriteMarkersRequest -> WriteMarkersResponse, "TransactionPeerService/WriteMarkers";
     DispatchRequest -> DispatchResponse, "QueuePeerService/Dispatch",
         |it| matches!(it.operation, Some(v1::dispatch_request::Operation::Lease(_)));
+    ReportActivityRequest -> ReportActivityResponse, "ActivityPeerService/ReportActivity";
     ClusterHealthRequest -> ClusterHealthResponse, "AdminService/ClusterHealth";
     DescribeReplicasRequest -> DescribeReplicasResponse, "AdminService/DescribeReplicas";
     DescribePartitionRaftRequest -> DescribePartitionRaftResponse, "AdminService/DescribePartitionRaft";
     TransferLeaderRequest -> TransferLeaderResponse, "AdminService/TransferLeader";
+    TrimPartitionsRequest -> TrimPartitionsResponse, "AdminService/TrimPartitions";
     CanStopRequest -> CanStopResponse, "AdminService/CanStop", |_| true;
     CommandRequest -> CommandResponse, "ControllerService/Command";
     AwaitMetadataRequest -> AwaitMetadataResponse, "PropagationService/AwaitMetadata";

@@ -1,9 +1,9 @@
 //! Calls between brokers. This is the only part of the crate that uses gRPC.
 //!
 //! A broker sends a request to another broker through `forward`, over the pooled `connections`. It
-//! serves five services that only brokers call: `RaftService`, `controller`, `propagation`,
-//! `transactions` and `queues`. A forwarded client request arrives at the ordinary public service on
-//! the internal listener.
+//! serves six services that only brokers call: `RaftService`, `controller`, `propagation`,
+//! `transactions`, `queues` and `activity::report`. A forwarded client request arrives at the ordinary
+//! public service on the internal listener.
 
 mod admission;
 pub(crate) mod connections;
@@ -16,6 +16,7 @@ pub(crate) mod transactions;
 use std::sync::Arc;
 
 use tidelog_proto::framing::EXCHANGE;
+use tidelog_proto::v1::activity_peer_service_server::ActivityPeerServiceServer;
 use tidelog_proto::v1::controller_service_server::ControllerServiceServer;
 use tidelog_proto::v1::propagation_service_server::PropagationServiceServer;
 use tidelog_proto::v1::queue_peer_service_server::QueuePeerServiceServer;
@@ -27,6 +28,7 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::Core;
+use crate::activity::report::ActivityPeer;
 use crate::limits::{MESSAGE_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX};
 
 impl Core {
@@ -72,6 +74,7 @@ impl Core {
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Routes::from(router)
             .add_service(queues)
+            .add_service(ActivityPeerServiceServer::new(ActivityPeer(Arc::clone(self))))
             .add_service(controller)
             .add_service(propagation)
             .add_service(transactions)

@@ -133,6 +133,25 @@ impl Authenticator {
         })
     }
 
+    /// Continues a session that was opened on another connection, for a client that has proved with a
+    /// secret of its own that the session is its.
+    ///
+    /// # Errors
+    /// If this connection may not carry secrets, or the session's credential is no longer valid.
+    pub fn resume(&self, session: &Session) -> Result<Session, Error> {
+        if !self.transport.is_private() {
+            return Err(Error::new(
+                ErrorCode::Unauthenticated,
+                "sessions are accepted only over TLS",
+            ));
+        }
+        session.check_login()?;
+        if session.login.usage.is_some() {
+            self.slot.locked().take_for(&self.core, session.login.user())?;
+        }
+        Ok(self.session(Arc::clone(&session.login), &session.caller().client_id))
+    }
+
     /// Decides whether the client may read the metrics.
     ///
     /// # Errors

@@ -87,7 +87,13 @@ impl Tls {
     pub(crate) fn memory_bytes_max(&self, clients: u32) -> u64 {
         let shares = [
             (
-                &[Endpoint::Client, Endpoint::Kafka, Endpoint::Amqp, Endpoint::Sqs][..],
+                &[
+                    Endpoint::Client,
+                    Endpoint::Kafka,
+                    Endpoint::Amqp,
+                    Endpoint::Sqs,
+                    Endpoint::Console,
+                ][..],
                 clients as usize,
             ),
             (&[Endpoint::Internal], limits::INTERNAL_CONNECTIONS_MAX),

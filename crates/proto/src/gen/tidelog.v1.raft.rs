@@ -781,6 +781,85 @@ pub struct LeasedRecord {
     #[prost(int64, tag = "5")]
     pub first_delivery_time_ms: i64,
 }
+/// ReportActivityRequest has no arguments.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportActivityRequest {}
+/// ReportActivityResponse has a broker's counters since it started, and its current sizes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportActivityResponse {
+    /// Records in acked batches.
+    #[prost(uint64, tag = "1")]
+    pub produced_records: u64,
+    /// Bytes of acked batches.
+    #[prost(uint64, tag = "2")]
+    pub produced_bytes: u64,
+    /// Bytes of batches that were sent to consumers.
+    #[prost(uint64, tag = "3")]
+    pub fetched_bytes: u64,
+    /// Acked batches.
+    #[prost(uint64, tag = "4")]
+    pub acks: u64,
+    /// The latencies of those acks, in ascending buckets.
+    #[prost(message, repeated, tag = "5")]
+    pub ack_latencies: ::prost::alloc::vec::Vec<LatencyBucket>,
+    /// The free space on the broker's disk, if it is known.
+    #[prost(uint64, optional, tag = "6")]
+    pub free_bytes: ::core::option::Option<u64>,
+    /// The broker's open topic replicas.
+    #[prost(message, repeated, tag = "7")]
+    pub replicas: ::prost::alloc::vec::Vec<ActivityOfReplica>,
+    /// The consumer groups that the broker coordinates, once per topic.
+    #[prost(message, repeated, tag = "8")]
+    pub groups: ::prost::alloc::vec::Vec<ActivityOfGroup>,
+}
+/// LatencyBucket is a bucket of a cumulative histogram.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct LatencyBucket {
+    /// The upper bound.
+    #[prost(double, tag = "1")]
+    pub seconds: f64,
+    /// The number of latencies up to that bound.
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+}
+/// ActivityOfReplica is a replica's size, and its traffic since it was opened.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ActivityOfReplica {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The size of the log.
+    #[prost(uint64, tag = "3")]
+    pub log_bytes: u64,
+    /// The distance from the log start to the high watermark.
+    #[prost(uint64, tag = "4")]
+    pub offsets: u64,
+    /// Bytes of acked batches.
+    #[prost(uint64, tag = "5")]
+    pub produced_bytes: u64,
+    /// Bytes of batches that were sent to consumers.
+    #[prost(uint64, tag = "6")]
+    pub fetched_bytes: u64,
+}
+/// ActivityOfGroup is a consumer group's lag in one topic.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ActivityOfGroup {
+    /// The group.
+    #[prost(string, tag = "1")]
+    pub group_id: ::prost::alloc::string::String,
+    /// Name of the topic.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// The records that the group has not committed.
+    #[prost(uint64, tag = "3")]
+    pub lag_records: u64,
+    /// The age of the oldest of them, if it is known.
+    #[prost(uint64, optional, tag = "4")]
+    pub lag_ms: ::core::option::Option<u64>,
+}
 /// Generated client implementations.
 pub mod raft_service_client {
     #![allow(
@@ -2650,6 +2729,301 @@ pub mod queue_peer_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.QueuePeerService";
     impl<T> tonic::server::NamedService for QueuePeerServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod activity_peer_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// ActivityPeerService lets a broker with a console sample the other brokers.
+    #[derive(Debug, Clone)]
+    pub struct ActivityPeerServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> ActivityPeerServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ActivityPeerServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ActivityPeerServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// ReportActivity returns this broker's counters. It also keeps the broker measuring consumer lag.
+        pub async fn report_activity(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportActivityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.ActivityPeerService/ReportActivity",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.ActivityPeerService", "ReportActivity"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod activity_peer_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ActivityPeerServiceServer.
+    #[async_trait]
+    pub trait ActivityPeerService: std::marker::Send + std::marker::Sync + 'static {
+        /// ReportActivity returns this broker's counters. It also keeps the broker measuring consumer lag.
+        async fn report_activity(
+            &self,
+            request: tonic::Request<super::ReportActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportActivityResponse>,
+            tonic::Status,
+        >;
+    }
+    /// ActivityPeerService lets a broker with a console sample the other brokers.
+    #[derive(Debug)]
+    pub struct ActivityPeerServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ActivityPeerServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ActivityPeerServiceServer<T>
+    where
+        T: ActivityPeerService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.ActivityPeerService/ReportActivity" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportActivitySvc<T: ActivityPeerService>(pub Arc<T>);
+                    impl<
+                        T: ActivityPeerService,
+                    > tonic::server::UnaryService<super::ReportActivityRequest>
+                    for ReportActivitySvc<T> {
+                        type Response = super::ReportActivityResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportActivityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ActivityPeerService>::report_activity(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportActivitySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ActivityPeerServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.ActivityPeerService";
+    impl<T> tonic::server::NamedService for ActivityPeerServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -49,10 +49,11 @@ pub(super) fn inspect(config: &Settings) -> Vec<Finding> {
     let mut sockets = Vec::new();
     let mut findings = Vec::new();
     let advertised = enabled(config).into_iter().map(|it| (it.name, it.bind_check, it.bind));
-    // AMQP and SQS clients are never redirected, so those listeners advertise no address.
+    // The clients of these listeners are never redirected, so they advertise no address.
     let others = [
         (Endpoint::Amqp, "listener amqp", &config.amqp),
         (Endpoint::Sqs, "listener sqs", &config.sqs),
+        (Endpoint::Console, "listener console", &config.console),
     ];
     let others =
         others.into_iter().filter_map(|(name, check, it)| Some((name, check, it.bind.as_ref()?)));

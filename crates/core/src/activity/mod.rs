@@ -1,0 +1,99 @@
+//! The cluster's recent throughput, latency and lag, for the console.
+//!
+//! A broker with a console asks every broker for a `report` of its counters, and keeps the
+//! differences in a `history`. The other brokers keep nothing, so a cluster without a console pays
+//! nothing. The history is in memory, and starts again when its broker does.
+
+mod history;
+pub(crate) mod report;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tidelog_proto::v1::ReportActivityRequest;
+use tidelog_types::sync::MutexExt;
+use tokio::time::{MissedTickBehavior, interval};
+
+use self::history::History;
+pub use self::history::{BrokerActivity, GroupLag, Sample, TopicActivity};
+use crate::auth::{Operation, Resource};
+use crate::cluster::Cluster;
+use crate::{Core, Error, Session};
+
+/// The time between two samples.
+pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a broker may take to report. A sample leaves out the brokers that are late.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What this broker has recorded.
+#[derive(Debug, Default)]
+pub(crate) struct Activity(Mutex<History>);
+
+/// The recent activity of the whole cluster.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ClusterActivity {
+    /// Up to an hour of samples, oldest first.
+    pub samples: Vec<Sample>,
+    /// The brokers that reported for the last sample, by id.
+    pub brokers: BTreeMap<u32, BrokerActivity>,
+}
+
+/// Records samples until the broker stops. Returns at once if the broker has no console.
+pub(crate) async fn record(core: Arc<Core>, cluster: Arc<Cluster>) {
+    if core.config.console.bind.is_none() {
+        return;
+    }
+    let mut ticks = interval(SAMPLE_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let (core, cluster) = (&core, &cluster);
+        let ask = |broker| async move {
+            let report = match broker == cluster.me.broker {
+                true => report::of(core, cluster).await,
+                false => {
+                    cluster.forward(broker, &ReportActivityRequest {}, REPORT_TIMEOUT).await.ok()?
+                }
+            };
+            Some((broker.0, report))
+        };
+        // The brokers read their counters now, however long the slowest takes to respond.
+        let (now, instant) = (core.now(), tokio::time::Instant::now());
+        let reports = join_all(cluster.live_brokers().into_iter().map(ask)).await;
+        core.activity.0.locked().add(now, instant, reports.into_iter().flatten().collect());
+    }
+}
+
+impl Session {
+    /// Returns the cluster's activity.
+    ///
+    /// # Errors
+    /// If the caller may not describe the cluster.
+    pub fn cluster_activity(&self) -> Result<ClusterActivity, Error> {
+        self.authorize(Operation::Describe, Resource::Cluster)?;
+        let history = self.core.activity.0.locked();
+        let samples = history.samples.iter().cloned().collect();
+        Ok(ClusterActivity { samples, brokers: history.brokers.clone() })
+    }
+
+    /// Returns a topic's activity, if the last sample has it and the caller may describe the topic.
+    #[must_use]
+    pub fn topic_activity(&self, topic: &str) -> Option<TopicActivity> {
+        let activity = self.core.activity.0.locked().topics.get(topic).cloned();
+        activity.filter(|_| self.may_describe(Resource::Topic(topic)))
+    }
+
+    /// Returns a consumer group's lag in each topic, as far as the caller may describe them.
+    #[must_use]
+    pub fn group_lag(&self, group: &str) -> BTreeMap<String, GroupLag> {
+        let lags = self.core.activity.0.locked().groups.get(group).cloned();
+        let mut lags =
+            lags.filter(|_| self.may_describe(Resource::Group(group))).unwrap_or_default();
+        lags.retain(|topic, _| self.may_describe(Resource::Topic(topic)));
+        lags
+    }
+}

@@ -1,0 +1,63 @@
+//! One broker's report of its activity, and `ActivityPeerService`, which serves it.
+
+use std::sync::Arc;
+
+use tidelog_proto::v1::activity_peer_service_server::ActivityPeerService;
+use tidelog_proto::v1::{
+    ActivityOfGroup, ActivityOfReplica, LatencyBucket, ReportActivityRequest,
+    ReportActivityResponse,
+};
+use tonic::{Request, Response, Status};
+
+use crate::Core;
+use crate::cluster::Cluster;
+
+/// The service on the internal listener.
+#[derive(Debug)]
+pub(crate) struct ActivityPeer(pub(crate) Arc<Core>);
+
+#[tonic::async_trait]
+impl ActivityPeerService for ActivityPeer {
+    async fn report_activity(
+        &self,
+        _: Request<ReportActivityRequest>,
+    ) -> Result<Response<ReportActivityResponse>, Status> {
+        Ok(Response::new(of(&self.0, &*self.0.cluster()?).await))
+    }
+}
+
+pub(super) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse {
+    let mut replicas = Vec::new();
+    for replica in cluster.hosted.all() {
+        let Some(partition) = replica.partition() else { continue };
+        let progress = partition.watermarks().progress;
+        replicas.push(ActivityOfReplica {
+            topic: replica.topic.to_string(),
+            partition: replica.group.partition.0,
+            log_bytes: replica.log_bytes(),
+            offsets: progress.high_watermark.0.saturating_sub(progress.log_start.0),
+            produced_bytes: replica.traffic.produced_bytes.value(),
+            fetched_bytes: replica.traffic.fetched_bytes.value(),
+        });
+        tokio::task::consume_budget().await;
+    }
+    let (measured, now, latencies) =
+        (core.lags.latest(), core.now(), core.counters.produce_times.now());
+    let groups = measured.lags.iter().map(|((group, topic), lag)| ActivityOfGroup {
+        group_id: group.to_string(),
+        topic: topic.clone(),
+        lag_records: lag.records,
+        lag_ms: lag.age(now).map(|age| age.as_millis() as u64),
+    });
+    let bucket = |(seconds, count)| LatencyBucket { seconds, count };
+    ReportActivityResponse {
+        produced_records: core.counters.produce_records.value(),
+        produced_bytes: core.counters.produce_bytes.value(),
+        fetched_bytes: core.counters.fetch_bytes.value(),
+        acks: latencies.count,
+        ack_latencies: latencies.buckets.into_iter().map(bucket).collect(),
+        free_bytes: cluster.node.free_bytes(),
+        replicas,
+        groups: groups.collect(),
+    }
+}
