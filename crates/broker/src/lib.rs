@@ -14,6 +14,7 @@
 //! | `kafka` | `kafka` | Kafka clients and tools; off by default |
 //! | `amqp` | `amqp` | RabbitMQ clients; off by default |
 //! | `sqs` | `sqs` | Amazon SQS clients; off by default |
+//! | `console` | `console` | Browsers, and clients of the JSON API; off by default |
 //! | `internal` | `grpc` | other brokers: Raft, metadata commands and forwarded calls |
 //! | `http` | `http` | monitoring: `/metrics`, `/healthz` and `/readyz` |
 //!
@@ -26,6 +27,7 @@
 pub mod access;
 mod amqp;
 mod broker;
+mod console;
 mod grpc;
 mod http;
 mod kafka;
@@ -44,3 +46,6 @@ pub use tidelog_core::{
     RunError, Settings, SledMaps, Software, StartError, TcpNetwork, TlsListener, config, formats,
     limits, software,
 };
+
+#[doc(hidden)]
+pub use self::console::console_routes;

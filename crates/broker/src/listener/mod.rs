@@ -1,6 +1,7 @@
 //! Accepts connections, within a limit for each listener, and runs their TLS handshakes.
 
 pub(crate) mod connection;
+pub(crate) mod http1;
 mod plaintext;
 
 use std::net::SocketAddr;

@@ -40,7 +40,7 @@ use tracing::debug;
 use self::failure::Failure;
 pub(crate) use self::move_tasks::MoveTasks;
 use self::record::MessageIds;
-use crate::listener::Accepted;
+use crate::listener::{self, Accepted};
 
 /// The account and the region in queue URLs and ARNs. Clients expect both, but Tidelog has neither.
 const ACCOUNT: &str = "000000000000";
@@ -80,24 +80,13 @@ pub(crate) async fn serve(core: Arc<Core>, move_tasks: MoveTasks, accepted: Acce
     let state = &Connection { core, authenticator, move_tasks, scheme };
     let service =
         hyper::service::service_fn(|request| state.respond(request).map(Ok::<_, Infallible>));
-    let mut connection = pin!(
+    let connection = pin!(
         http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(IDLE_TIMEOUT)
             .serve_connection(TokioIo::new(io), service)
     );
-    let ended = tokio::select! {
-        biased;
-        ended = &mut connection => ended,
-        () = state.core.stopped() => {
-            connection.as_mut().graceful_shutdown();
-            tokio::select! {
-                biased;
-                ended = connection => ended,
-                () = state.core.closed() => Ok(()),
-            }
-        }
-    };
+    let ended = listener::http1::run(&state.core, connection, |it| it.graceful_shutdown()).await;
     if let Err(err) = ended {
         debug!(%err, "an SQS connection failed");
     }

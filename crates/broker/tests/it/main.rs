@@ -6,6 +6,7 @@ mod admission;
 mod authorization;
 mod cluster;
 mod connections;
+mod console;
 mod groups;
 mod grpc;
 mod kafka;

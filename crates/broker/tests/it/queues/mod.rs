@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use crate::cluster::Cluster;
 
-async fn connect(cluster: &Cluster, id: u32, listener: &str) -> TcpStream {
+pub(crate) async fn connect(cluster: &Cluster, id: u32, listener: &str) -> TcpStream {
     let broker = cluster.seats[id as usize - 1].broker.as_ref().unwrap();
     TcpStream::connect(broker.addresses()[listener].bound).await.unwrap()
 }

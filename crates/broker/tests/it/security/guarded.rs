@@ -85,7 +85,12 @@ impl Guarded {
     pub(super) async fn run(&mut self, id: u32) {
         let mut settings = Settings::from(self.cluster.seat(id).config.clone());
         settings.groups.coordinators = 1;
-        for bind in [&mut settings.kafka.bind, &mut settings.amqp.bind, &mut settings.sqs.bind] {
+        for bind in [
+            &mut settings.kafka.bind,
+            &mut settings.amqp.bind,
+            &mut settings.sqs.bind,
+            &mut settings.console.bind,
+        ] {
             *bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
         }
         settings.kafka.group_initial_rebalance_delay.0 = Default::default();

@@ -112,7 +112,7 @@ pub(super) fn rows() -> Vec<Row> {
         row("exchange.bind", method!(ExchangeBind { source: EXCHANGE, destination: "copies"; routing_key, no_wait, arguments }), &to_exchange, "BindOk"),
         row("exchange.unbind", method!(ExchangeUnbind { source: EXCHANGE, destination: "copies", routing_key: "other"; no_wait, arguments }), &to_exchange, "UnbindOk"),
         creation("queue.declare of a new queue", |name| declare_queue(name, false), &[topic(Create, "new-*"), topic(Describe, "new-*")]),
-        creation("exchange.declare of a new exchange", |name| declare_exchange(name, false), &[topic(Create, "exchange.new-*"), topic(Describe, "exchange.new-*")]),
+        creation("exchange.declare of a new exchange", |name| declare_exchange(name, false), &[topic(Create, "exchange.new-*")]),
     ]
 }
 

@@ -1,7 +1,8 @@
-//! Calls every gRPC method, Kafka API, AMQP method and SQS action on every broker, with each kind of
-//! caller. The same rows generate `docs/permissions.md`; `UPDATE=1` rewrites it.
+//! Calls every gRPC method, Kafka API, AMQP method, SQS action and console route on every broker, with
+//! each kind of caller. The same rows generate `docs/permissions.md`; `UPDATE=1` rewrites it.
 
 mod amqp;
+mod console;
 mod grpc;
 mod kafka;
 mod page;
@@ -155,6 +156,10 @@ fn every_method_and_api_has_a_row() {
         files.into_iter().flat_map(|file| file.service).flat_map(|service| service.method);
     assert_eq!(names(grpc::rows()), methods.map(|method| method.name().to_owned()).collect());
     assert_eq!(names(kafka::rows()), ApiKey::ALL.iter().map(|api| api.name().to_owned()).collect());
+    assert_eq!(
+        Vec::from_iter(console::rows().iter().map(|row| row.name)),
+        tidelog_broker::console_routes()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -172,7 +177,7 @@ async fn every_cell_is_as_documented_on_every_broker() {
     queues.create_queue(grpc::create_queue(QUEUE)).await.unwrap();
     amqp::prepare(&cluster).await;
     sqs::prepare(&cluster).await;
-    let rows = [grpc::rows(), kafka::rows(), amqp::rows(), sqs::rows()];
+    let rows = [grpc::rows(), kafka::rows(), amqp::rows(), sqs::rows(), console::rows()];
     let rows: Vec<_> = rows.into_iter().flatten().collect();
     let sets =
         rows.iter().flat_map(|row| row.insufficient().into_iter().chain([row.rights.clone()]));

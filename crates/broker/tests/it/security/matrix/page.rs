@@ -2,7 +2,7 @@
 
 use tidelog_types::acl::ResourceType;
 
-use super::{Kind, Row, amqp, grpc, kafka, sqs};
+use super::{Kind, Row, amqp, console, grpc, kafka, sqs};
 
 const HEAD: &str = "# Permissions
 
@@ -20,6 +20,7 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 - For a queue, the topic is the queue's topic, and the group is `queue.NAME`. `RedriveQueue` writes to the queue and reads its dead-letter queue. [Queues](queues.md#security) has the rules for dead-letter queues and existing topics, and the pages on [AMQP](amqp.md#security) and [SQS](sqs.md#security) have their errors and the other cases.
 - An exchange is the topic `exchange.NAME`. A binding or a move task reads its source and writes to its destination.
 - A share group also needs `Read` on each topic that it consumes, or whose offsets it changes.
+- The console's login page, its assets and its OpenAPI description need no credentials. Its pages on operations list only the topics and the transactional ids that the caller may describe, and a queue's page shows dead letters only with `Read` on their topic.
 - gRPC's `DescribeTopics` includes the topic's configs, because producers need them.
 - gRPC health checks and reflection, `/healthz` and `/readyz` need no credentials. `/metrics` needs `Describe` on the cluster, unless `security.anonymous_metrics` is set.
 ";
@@ -42,7 +43,8 @@ fn table(title: &str, mut rows: Vec<Row>) -> String {
             Kind::Filtered(_) => format!("Any principal; lists what has {}", rights.join(", ")),
             Kind::Guarded | Kind::Forwarded(_) => rights.join(", "),
         };
-        format!("| {} | {needs} |\n", row.name)
+        let quote = if row.name.contains('/') { "`" } else { "" };
+        format!("| {quote}{}{quote} | {needs} |\n", row.name)
     };
     format!(
         "\n## {title}\n\n| Call | Needs |\n|---|---|\n{}",
@@ -58,6 +60,7 @@ fn the_page_matches_the_rows() {
         table("Kafka", kafka::rows()),
         table("AMQP", amqp::rows()),
         table("SQS", sqs::rows()),
+        table("Console", console::rows()),
     ]
     .concat();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/permissions.md");

@@ -1,0 +1,108 @@
+//! What a handler gets, and what it returns.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use axum::response::Response;
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tidelog_core::{Error, Session, invalid};
+
+use super::Console;
+use super::command::Command;
+use super::format::url;
+use super::notices::Notice;
+
+/// The rows on one page of a list.
+pub(super) const PAGE_ROWS: usize = 50;
+
+/// The fields of a request's query and form, and the variables in its path.
+#[derive(Clone, Debug, Default, serde::Serialize)]
+pub(super) struct Params(pub(super) BTreeMap<String, String>);
+
+/// An authenticated request.
+#[derive(Clone)]
+pub(super) struct Call {
+    pub(super) console: Arc<Console>,
+    pub(super) session: Session,
+    pub(super) params: Params,
+    /// The body of a request to the API.
+    pub(super) body: Bytes,
+}
+
+/// A handler's result.
+pub(super) enum Reply {
+    /// A template and its variables.
+    Page(&'static str, Value),
+    /// A change was made. The browser goes to this URL, which shows the notice.
+    Done(String, Notice),
+    Json(Value),
+    Raw(Response),
+}
+
+pub(super) type Outcome = Result<Reply, Error>;
+
+impl Params {
+    /// A field's text, which is empty if the field is missing.
+    pub(super) fn text(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    /// A field's number, or `None` if the field is empty.
+    pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Error> {
+        let text = self.text(name).trim();
+        let not_a_number =
+            |_| invalid(format!("{name} is \"{text:.40}\", but must be a whole number from 0"));
+        (!text.is_empty()).then(|| text.parse().map_err(not_a_number)).transpose()
+    }
+
+    /// The `NAME=VALUE` lines of a field.
+    pub(super) fn pairs(&self, name: &str) -> Result<Vec<(&str, &str)>, Error> {
+        const LINES_MAX: usize = 1_000;
+        if self.text(name).lines().count() > LINES_MAX {
+            return Err(invalid(format!("the {name} have more than {LINES_MAX} lines")));
+        }
+        let lines = (1..).zip(self.text(name).lines()).filter(|(_, line)| !line.trim().is_empty());
+        let malformed =
+            |number| invalid(format!("line {number} of the {name} must have the form NAME=VALUE"));
+        lines.map(|(number, line)| line.split_once('=').ok_or_else(|| malformed(number))).collect()
+    }
+
+    /// A query string with those of the fields in `names` that are not empty.
+    pub(super) fn query(&self, names: &[&str]) -> String {
+        let fields = names.iter().filter(|name| !self.text(name).is_empty());
+        Vec::from_iter(fields.map(|name| format!("{name}={}", url(self.text(name))))).join("&")
+    }
+
+    /// Returns the requested page of the items whose name contains the search text, and the variables
+    /// of the pager.
+    pub(super) fn search<T>(
+        &self,
+        mut items: Vec<T>,
+        name: impl Fn(&T) -> &str,
+    ) -> Result<(Vec<T>, Value), Error> {
+        let wanted = self.text("q").trim().to_lowercase();
+        items.retain(|item| name(item).to_lowercase().contains(&wanted));
+        let (total, pages) = (items.len(), items.len().div_ceil(PAGE_ROWS).max(1));
+        let page = self.number("page")?.unwrap_or(1).clamp(1, pages);
+        let rows = items.into_iter().skip((page - 1) * PAGE_ROWS).take(PAGE_ROWS).collect();
+        Ok((rows, json!({"total": total, "page": page, "pages": pages})))
+    }
+}
+
+impl Reply {
+    pub(super) fn done(location: String, message: String, command: &Command) -> Outcome {
+        Ok(Self::Done(location, Notice { message, command: command.to_string() }))
+    }
+}
+
+/// The variables of a part of a page. If that part fails, the rest of the page is still shown.
+pub(super) fn section(result: Result<Value, Error>) -> Value {
+    result.unwrap_or_else(|error| json!({"error": error.message}))
+}
+
+/// The first error among the results of a batch.
+pub(super) fn first_error(errors: impl IntoIterator<Item = Option<Error>>) -> Result<(), Error> {
+    errors.into_iter().flatten().next().map_or(Ok(()), Err)
+}

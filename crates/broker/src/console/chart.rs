@@ -1,0 +1,73 @@
+//! Computes the SVG paths of charts. They are drawn in a box of 100 by 100, which the page stretches.
+
+use serde_json::{Value, json};
+use tidelog_core::activity::{SAMPLE_INTERVAL, Sample};
+
+/// The periods that a chart can show, in minutes. It takes the shortest that holds all samples.
+const PERIODS: [i64; 4] = [1, 5, 15, 60];
+
+/// A line's name, and its value in a sample.
+pub(super) type Series = (&'static str, fn(&Sample) -> Option<f64>);
+
+/// The variables of the `chart` macro. `unit` is 1,024 for bytes, and 1,000 otherwise.
+pub(super) fn chart(samples: &[Sample], series: &[Series], unit: f64) -> Value {
+    let (start, end) =
+        samples.first().zip(samples.last()).map_or((0, 0), |(a, b)| (a.time.0, b.time.0));
+    let minutes = PERIODS.into_iter().find(|it| it * 60_000 >= end - start).unwrap_or(60);
+    let values = series.iter().flat_map(|(_, value)| samples.iter().filter_map(value));
+    let top = round_up(values.fold(0.0, f64::max), unit);
+    let line = |(name, value): &Series| {
+        let (mut path, mut previous) = (String::new(), None);
+        for (time, value) in samples.iter().filter_map(|it| Some((it.time.0, value(it)?))) {
+            let x = 100.0 - (end - time) as f64 / (minutes * 600) as f64;
+            let point = format!("{x:.2} {:.1}", 100.0 - 100.0 * value / top);
+            // After a gap, start a new line. `h0` draws a dot if no further point follows.
+            let is_next =
+                previous.is_some_and(|it| time - it < 2 * SAMPLE_INTERVAL.as_millis() as i64);
+            path += &if is_next { format!("L{point}") } else { format!("M{point}h0") };
+            previous = Some(time);
+        }
+        json!({"name": name, "path": path, "now": samples.last().and_then(value)})
+    };
+    json!({"minutes": minutes, "top": top, "lines": Vec::from_iter(series.iter().map(line))})
+}
+
+/// The path of a small chart without axes.
+pub(super) fn sparkline(values: &[u64]) -> String {
+    let (top, steps) = (values.iter().copied().max().unwrap_or(0).max(1), values.len().max(2) - 1);
+    let point = |(index, value): (usize, &u64)| {
+        let (x, y) =
+            (100.0 * index as f64 / steps as f64, 90.0 - 70.0 * *value as f64 / top as f64);
+        format!("{}{x:.1} {y:.0}", if index == 0 { 'M' } else { 'L' })
+    };
+    values.iter().enumerate().map(point).collect()
+}
+
+/// The next round number whose half is a whole number too.
+fn round_up(value: f64, unit: f64) -> f64 {
+    let scale = unit.powf(value.max(1.0).log(unit).floor());
+    let steps = [2.0, 4.0, 10.0, 20.0, 40.0, 100.0, 200.0, 400.0];
+    scale * steps.into_iter().find(|step| step * scale >= value).unwrap_or(unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_has_gaps_where_there_is_no_value() {
+        let sample = |(seconds, lag): (i64, u64)| {
+            let mut sample = Sample::default();
+            (sample.time.0, sample.lag) = (seconds * 1_000, lag);
+            sample
+        };
+        let samples = [(0, 10), (5, 5), (10, 0), (30, 10)].map(sample);
+        let chart =
+            chart(&samples, &[("lag", |it| (it.lag > 0).then_some(it.lag as f64))], 1_000.0);
+        assert_eq!(chart["lines"][0]["path"], "M50.00 0.0h0L58.33 50.0M100.00 0.0h0");
+        assert_eq!(
+            [0.0, 3_000.0, 500_000.0].map(|it| round_up(it, 1_024.0)),
+            [2.0, 4_096.0, 1_048_576.0]
+        );
+    }
+}

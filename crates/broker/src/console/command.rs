@@ -1,0 +1,106 @@
+//! Writes the `tidelog` command that does the same as an action in the console.
+
+use std::fmt::{self, Write};
+
+use super::format::is_hidden;
+
+/// Longer arguments are replaced with a placeholder.
+const ARGUMENT_BYTES_MAX: usize = 2_000;
+
+/// A command line that is safe to paste into bash or zsh.
+#[derive(Clone, Debug)]
+pub(super) struct Command {
+    words: String,
+    subject: String,
+    options: String,
+}
+
+impl Command {
+    /// `subject` is the topic, group or queue that the subcommand `words` acts on.
+    pub(super) fn new(words: &str, subject: &str) -> Self {
+        Self {
+            words: format!("tidelog {words}"),
+            subject: subject.to_owned(),
+            options: String::new(),
+        }
+    }
+
+    /// Adds an option, unless its value is empty.
+    pub(super) fn option(mut self, name: &str, value: &str) -> Self {
+        if !value.is_empty() {
+            let separator = if value.starts_with('-') { '=' } else { ' ' };
+            self.options += &format!(" --{name}{separator}{}", quote(value));
+        }
+        self
+    }
+
+    pub(super) fn flag(mut self, name: &str) -> Self {
+        self.options += &format!(" --{name}");
+        self
+    }
+
+    /// Pipes one line into the command.
+    pub(super) fn input(mut self, line: &str) -> Self {
+        self.words = format!("printf '%s\\n' {} | {}", quote(line), self.words);
+        self
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { words, subject, options } = self;
+        match subject.starts_with('-') {
+            true => write!(f, "{words}{options} -- {}", quote(subject)),
+            false => write!(f, "{words} {}{options}", quote(subject)),
+        }
+    }
+}
+
+fn quote(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@,+".contains(c);
+    if text.len() > ARGUMENT_BYTES_MAX {
+        return "\"${TEXT:?set TEXT to the text that is too long to show}\"".to_owned();
+    } else if text.starts_with(is_plain) && text.chars().all(|c| is_plain(c) || c == '=') {
+        return text.to_owned();
+    } else if !text.chars().any(|c| c.is_control() || is_hidden(c)) {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    let mut quoted = "$'".to_owned();
+    for byte in text.bytes() {
+        match byte {
+            b' '..=b'~' if !b"'\\".contains(&byte) => quoted.push(byte.into()),
+            _ => write!(quoted, "\\x{byte:02x}").expect("writing to a string cannot fail"),
+        }
+    }
+    quoted + "'"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bash_reads_every_argument_back_unchanged() {
+        for text in [
+            "plain",
+            "a=b",
+            "two words",
+            "it's",
+            "$(id) `id` !!",
+            "a\nb\t\x1b[2J",
+            "\u{202e}é",
+            "~",
+            "*",
+        ] {
+            let script = format!("printf %s {}", quote(text));
+            let output = std::process::Command::new("bash").args(["-c", &script]).output().unwrap();
+            assert_eq!(String::from_utf8(output.stdout).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn a_name_is_never_read_as_an_option() {
+        let command = Command::new("group seek", "--yes").option("to", "-1").option("topic", "");
+        assert_eq!(command.to_string(), "tidelog group seek --to=-1 -- --yes");
+    }
+}

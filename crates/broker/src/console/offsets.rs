@@ -1,0 +1,259 @@
+//! Looks up topics and offsets, and reads the positions that users enter.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use tidelog_core::config::parse_duration;
+use tidelog_core::{Error, Session, invalid, limits};
+use tidelog_proto::v1::offset_spec::Spec;
+use tidelog_proto::v1::{
+    self, Isolation, ListedOffset, OffsetBound, describe_topics_result, list_offsets_result,
+};
+use tidelog_types::{ErrorCode, Timestamp};
+
+use super::format;
+
+pub(super) const START: Spec = Spec::Bound(OffsetBound::Earliest as i32);
+pub(super) const END: Spec = Spec::Bound(OffsetBound::Latest as i32);
+
+/// A range of offsets for each partition of a topic.
+pub(super) type Ranges = BTreeMap<u32, Range<i64>>;
+
+pub(super) async fn all_topics(session: &Session) -> Result<Vec<v1::TopicListing>, Error> {
+    let mut topics = Vec::<v1::TopicListing>::new();
+    loop {
+        let after = topics.last().map(|topic| topic.name.clone()).unwrap_or_default();
+        let page = session
+            .list_topics(v1::ListTopicsRequest {
+                after,
+                max_topics: limits::LIST_TOPICS_MAX as u32,
+            })
+            .await?;
+        topics.extend(page.topics);
+        if !page.more {
+            return Ok(topics);
+        }
+    }
+}
+
+/// Describes topics, with one result for each name.
+pub(super) async fn describe_all(
+    session: &Session,
+    names: &[String],
+    include_configs: bool,
+) -> Result<Vec<Result<v1::TopicDescription, Error>>, Error> {
+    let mut topics = Vec::new();
+    for names in names.chunks(limits::DESCRIBE_TOPICS_MAX) {
+        let response = session
+            .describe_topics(v1::DescribeTopicsRequest { topics: names.to_vec(), include_configs })
+            .await?;
+        topics.extend(response.results.into_iter().map(|it| match it.result {
+            Some(describe_topics_result::Result::Topic(topic)) => Ok(topic),
+            Some(describe_topics_result::Result::Error(error)) => Err(error),
+            None => Err(no_result()),
+        }));
+    }
+    Ok(topics)
+}
+
+pub(super) async fn describe(
+    session: &Session,
+    topic: &str,
+) -> Result<v1::TopicDescription, Error> {
+    describe_all(session, &[topic.to_owned()], true).await?.pop().ok_or_else(no_result)?
+}
+
+/// The partitions of a topic, or only `wanted`.
+pub(super) fn partitions(
+    topic: &v1::TopicDescription,
+    wanted: Option<u32>,
+) -> Result<Vec<u32>, Error> {
+    let count = topic.partitions.len() as u32;
+    match wanted {
+        Some(partition) if partition >= count => {
+            let message = format!(
+                "topic {} has no partition {partition}: its last is {}",
+                topic.name,
+                count - 1
+            );
+            Err(Error::new(ErrorCode::UnknownTopicOrPartition, message))
+        }
+        Some(partition) => Ok(vec![partition]),
+        None => Ok((0..count).collect()),
+    }
+}
+
+/// Looks up offsets, with one result for each item.
+pub(super) async fn look_up<'a>(
+    session: &Session,
+    items: impl IntoIterator<Item = (&'a str, u32, Spec)>,
+    isolation: Isolation,
+) -> Result<Vec<Result<ListedOffset, Error>>, Error> {
+    let item = |(topic, partition, spec): (&str, _, _)| v1::ListOffsetsItem {
+        topic: topic.to_owned(),
+        partition,
+        spec: Some(v1::OffsetSpec { spec: Some(spec) }),
+    };
+    let (items, mut found) = (Vec::from_iter(items.into_iter().map(item)), Vec::new());
+    for items in items.chunks(limits::LIST_OFFSETS_ITEMS_MAX) {
+        let request = v1::ListOffsetsRequest {
+            items: items.to_vec(),
+            isolation: isolation.into(),
+            unconfirmed: false,
+        };
+        found.extend(session.list_offsets_at_leaders(request).await?.results.into_iter().map(
+            |it| match it.result {
+                Some(list_offsets_result::Result::Found(offset)) => Ok(offset),
+                Some(list_offsets_result::Result::Error(error)) => Err(error),
+                None => Err(no_result()),
+            },
+        ));
+    }
+    Ok(found)
+}
+
+/// The offsets from `from` to the end, for each of the partitions. An offset outside a partition's
+/// log stands for its nearest end. With `ReadCommitted`, an open transaction is the end.
+pub(super) async fn ranges_from(
+    session: &Session,
+    partitions: &[(&str, u32)],
+    from: Spec,
+    isolation: Isolation,
+) -> Result<Vec<Result<Range<i64>, Error>>, Error> {
+    let first = if matches!(from, Spec::Offset(_)) { START } else { from };
+    let mut items = Vec::new();
+    for &(topic, partition) in partitions {
+        items.extend([(topic, partition, first), (topic, partition, END)]);
+    }
+    let range = |pair: &[Result<ListedOffset, Error>]| {
+        let (start, end) = (pair[0].clone()?.offset, pair[1].clone()?.offset);
+        Ok(if let Spec::Offset(offset) = from {
+            offset.max(start).min(end)..end
+        } else {
+            start.min(end)..end
+        })
+    };
+    Ok(look_up(session, items, isolation).await?.chunks_exact(2).map(range).collect())
+}
+
+/// Like [`ranges_from`] for the committed records of one topic. Fails if any partition does.
+pub(super) async fn ranges(
+    session: &Session,
+    topic: &str,
+    partitions: &[u32],
+    from: Spec,
+) -> Result<Ranges, Error> {
+    let named = Vec::from_iter(partitions.iter().map(|partition| (topic, *partition)));
+    let ranges =
+        partitions.iter().zip(ranges_from(session, &named, from, Isolation::ReadCommitted).await?);
+    ranges.map(|(partition, range)| Ok((*partition, range?))).collect()
+}
+
+/// The whole log of each partition, including open transactions.
+pub(super) async fn logs(
+    session: &Session,
+    topic: &str,
+    partitions: Vec<u32>,
+) -> Result<Vec<Result<Range<i64>, Error>>, Error> {
+    let named = Vec::from_iter(partitions.into_iter().map(|partition| (topic, partition)));
+    ranges_from(session, &named, START, Isolation::ReadUncommitted).await
+}
+
+/// Refuses an offset for a change if [`ranges_from`] had to move it to `found`. It may be a typo.
+pub(super) fn check_exact(
+    wanted: Spec,
+    found: i64,
+    topic: &str,
+    partition: u32,
+) -> Result<(), Error> {
+    match wanted {
+        Spec::Offset(offset) if offset != found => {
+            let side = if offset > found { "ends" } else { "starts" };
+            Err(invalid(format!(
+                "offset {offset} is out of range: {topic}/{partition} {side} at {found}"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reads a position as the command line does. The `@` before a time is optional.
+pub(super) fn position(text: &str, now: Timestamp) -> Result<Spec, Error> {
+    let text = text.trim();
+    match text {
+        "start" | "earliest" => Ok(START),
+        "end" | "latest" => Ok(END),
+        _ if text.bytes().all(|it| it.is_ascii_digit()) => text.parse().ok().map(Spec::Offset).ok_or(()),
+        _ => time(text.trim_start_matches('@'), now).map(Spec::TimeMs).ok_or(()),
+    }
+    .map_err(|()| {
+        invalid(format!(
+            "\"{text:.60}\" is not a position: use start, end, an offset, a time such as 2026-01-31T09:00, or an age such as -15m"
+        ))
+    })
+}
+
+/// A position as the command line reads it.
+pub(super) fn position_text(position: Spec) -> String {
+    match position {
+        Spec::Offset(offset) => offset.to_string(),
+        Spec::TimeMs(time) => format!("@{}", format::time(time)),
+        START => "start".to_owned(),
+        Spec::Bound(_) => "end".to_owned(),
+    }
+}
+
+/// A time without a zone is in UTC, as on the console's pages.
+fn time(text: &str, now: Timestamp) -> Option<i64> {
+    if let Some(age) = text.strip_prefix('-') {
+        let age = i64::try_from(parse_duration(age).ok()?.as_millis()).ok()?;
+        return Some(now.0.saturating_sub(age).max(0));
+    }
+    let in_utc = || jiff::tz::TimeZone::UTC.to_timestamp(text.parse().ok()?).ok();
+    text.parse::<jiff::Timestamp>().ok().or_else(in_utc).map(|time| time.as_millisecond().max(0))
+}
+
+/// Writes offsets for a URL or a form, as `NAME:OFFSET,...`.
+pub(super) fn encode(offsets: impl IntoIterator<Item = (impl std::fmt::Display, i64)>) -> String {
+    Vec::from_iter(offsets.into_iter().map(|(name, offset)| format!("{name}:{offset}"))).join(",")
+}
+
+pub(super) fn decode<T: std::str::FromStr + Ord>(text: &str) -> Result<BTreeMap<T, i64>, Error> {
+    let pair = |pair: &str| {
+        let (name, offset) = pair.split_once(':')?;
+        Some((name.parse().ok()?, offset.parse().ok()?))
+    };
+    text.split(',')
+        .map(pair)
+        .collect::<Option<_>>()
+        .ok_or_else(|| invalid("the list of offsets is malformed"))
+}
+
+pub(super) fn no_result() -> Error {
+    Error::new(ErrorCode::UnknownServerError, "a response lacks its result")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_are_read_as_on_the_command_line() {
+        let read = |text| position(text, Timestamp(7_200_000)).map(position_text).ok();
+        for (text, expected) in [
+            ("earliest", "start"),
+            (" end ", "end"),
+            ("42", "42"),
+            ("-1h", "@1970-01-01T01:00:00.000Z"),
+            ("@-99999d", "@1970-01-01T00:00:00.000Z"),
+            ("2026-01-31 09:00", "@2026-01-31T09:00:00.000Z"),
+            ("@2026-01-31T09:00:00+01:00", "@2026-01-31T08:00:00.000Z"),
+        ] {
+            assert_eq!(read(text).as_deref(), Some(expected));
+        }
+        assert_eq!(
+            ["", "-5", "-1x", "99999999999999999999", "soon"].map(read),
+            [const { None }; 5]
+        );
+    }
+}

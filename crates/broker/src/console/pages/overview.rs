@@ -1,0 +1,57 @@
+//! The start page: health, brokers and charts.
+
+use serde_json::{Value, json};
+use tidelog_core::activity::ClusterActivity;
+use tidelog_proto::v1::{
+    ClusterHealthRequest, ClusterHealthResponse, DescribeClusterRequest, HealthStatus,
+};
+
+use crate::console::call::{Call, Outcome, Reply, section};
+use crate::console::chart::chart;
+
+pub(in crate::console) async fn show(call: &Call) -> Outcome {
+    let cluster = call.session.describe_cluster(DescribeClusterRequest {}).await?;
+    let health = call.session.cluster_health(ClusterHealthRequest {}).await;
+    let activity = health.as_ref().ok().and_then(|_| call.session.cluster_activity().ok());
+    let brokers = cluster.brokers.iter().map(|broker| {
+        let disk = activity.as_ref().and_then(|it| it.brokers.get(&broker.id));
+        let client = broker.addresses.iter().find(|it| it.listener == "client");
+        json!({
+            "id": broker.id, "alive": broker.alive, "draining": broker.draining, "rack": broker.rack,
+            "address": client.map(|it| format!("{}:{}", it.host, it.port)), "replicas": broker.replicas,
+            "is_controller": cluster.controller_id == Some(broker.id),
+            "version": broker.software.as_ref().map(|it| &it.version),
+            "log_bytes": disk.map(|it| it.log_bytes), "free_bytes": disk.and_then(|it| it.free_bytes),
+            "is_low_on_space": health.as_ref().is_ok_and(|it| it.low_on_space_broker_ids.contains(&broker.id)),
+        })
+    });
+    let brokers = Vec::from_iter(brokers);
+    Ok(Reply::Page(
+        "overview.html",
+        json!({
+            "cluster_id": cluster.cluster_id, "brokers": brokers, "charts": activity.as_ref().map(charts),
+            "health": section(health.map(|it| health_json(&it))),
+        }),
+    ))
+}
+
+pub(in crate::console) fn health_json(health: &ClusterHealthResponse) -> Value {
+    let status = match health.status() {
+        HealthStatus::Healthy => "healthy",
+        HealthStatus::Degraded => "degraded",
+        _ => "unavailable",
+    };
+    json!({"status": status, "summary": health.summary, "warnings": health.warnings})
+}
+
+fn charts(ClusterActivity { samples, .. }: &ClusterActivity) -> Value {
+    fn ms(latency: Option<std::time::Duration>) -> Option<f64> {
+        Some(latency?.as_secs_f64() * 1e3)
+    }
+    json!({
+        "bytes": chart(samples, &[("Produced", |it| Some(it.produced_bytes)), ("Fetched", |it| Some(it.fetched_bytes))], 1_024.0),
+        "records": chart(samples, &[("Produced", |it| Some(it.produced_records))], 1_000.0),
+        "latency": chart(samples, &[("p50", |it| ms(it.ack_p50)), ("p99", |it| ms(it.ack_p99))], 1_000.0),
+        "lag": chart(samples, &[("All groups", |it| Some(it.lag as f64))], 1_000.0),
+    })
+}

@@ -1,0 +1,207 @@
+//! The list of queues, a queue's dead letters, and their redrive.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tidelog_core::queues::header;
+use tidelog_core::{Error, Session, invalid};
+use tidelog_proto::v1::{
+    self, DescribeQueueResponse, QueueName, QueuePartition, QueueSummary, Record,
+};
+use tidelog_types::{ErrorCode, queue};
+use tokio::time::{Instant, timeout};
+
+use crate::console::call::{Call, Outcome, Reply, section};
+use crate::console::command::Command;
+use crate::console::format;
+use crate::console::offsets::{self, START};
+use crate::console::records::page::{Order, read_page};
+use crate::console::records::view;
+
+/// How long a page waits for a queue's counts. A queue without a leader would take much longer.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long one request moves dead letters.
+const REDRIVE_TIME_MAX: Duration = Duration::from_secs(20);
+
+pub(in crate::console) async fn all(session: &Session) -> Result<Vec<QueueSummary>, Error> {
+    let mut queues = Vec::<QueueSummary>::new();
+    loop {
+        let after = queues.last().and_then(|it| it.queue.clone());
+        match session.list_queues(v1::ListQueuesRequest { after }).await?.queues {
+            page if page.is_empty() => return Ok(queues),
+            page => queues.extend(page),
+        }
+    }
+}
+
+pub(in crate::console) fn queue_json(summary: &QueueSummary) -> Value {
+    let name = summary.queue.clone().unwrap_or_default();
+    json!({
+        "name": name.name, "namespace": name.namespace, "topic": summary.topic, "partitions": summary.partitions,
+        "dead_letter_queue": dead_letter_queue(summary).map(|it| it.name),
+    })
+}
+
+pub(in crate::console) async fn list(call: &Call) -> Outcome {
+    let (queues, pager) = call
+        .params
+        .search(all(&call.session).await?, |it| it.queue.as_ref().map_or("", |it| &it.name))?;
+    let row = async |summary: &QueueSummary| {
+        let (queue, dead) = tokio::join!(
+            describe(&call.session, summary.queue.clone()),
+            dead_letters(&call.session, summary)
+        );
+        json!({
+            "queue": queue_json(summary), "counts": section(queue.map(|it| counts(&it.partitions))),
+            "dead": dead.ok().flatten().map(|it| unfinished(&it)),
+        })
+    };
+    Ok(Reply::Page(
+        "queues.html",
+        json!({"rows": join_all(queues.iter().map(row)).await, "pager": pager}),
+    ))
+}
+
+pub(in crate::console) async fn show(call: &Call) -> Outcome {
+    let queue = describe(&call.session, Some(named(call))).await?;
+    let summary = queue.summary.unwrap_or_default();
+    let settings = summary.settings.clone().unwrap_or_default();
+    let letters = async {
+        let Some(dead) = dead_letters(&call.session, &summary).await? else {
+            return Ok(Value::Null);
+        };
+        let topic = dead.summary.as_ref().map_or("", |it| &it.topic);
+        let mut ranges = offsets::ranges(
+            &call.session,
+            topic,
+            &Vec::from_iter(0..dead.partitions.len() as u32),
+            START,
+        )
+        .await?;
+        for (range, progress) in ranges.values_mut().zip(&dead.partitions) {
+            range.start = progress.start_offset.clamp(range.start, range.end);
+        }
+        let page = read_page(&call.session, topic, ranges, Order::NewestFirst, letter_row).await?;
+        Ok(
+            json!({"topic": topic, "count": unfinished(&dead), "rows": page.rows, "has_more": !page.rest.is_empty()}),
+        )
+    };
+    Ok(Reply::Page(
+        "queue.html",
+        json!({
+            "queue": queue_json(&summary), "counts": counts(&queue.partitions), "dead": section(letters.await),
+            "oldest_ms": queue.partitions.iter().filter_map(|it| it.oldest_time_ms).min().map(|it| call.console.core.now().0 - it),
+            "query": call.params.query(&["name", "namespace"]),
+            "settings": {
+                "lease_ms": settings.lease_ms, "delivery_limit": settings.delivery_limit, "ordered": settings.ordered,
+                "backoff_min_ms": settings.backoff_min_ms, "backoff_max_ms": settings.backoff_max_ms,
+                "ttl_ms": settings.ttl_ms, "dedup_window_ms": settings.dedup_window_ms,
+            },
+        }),
+    ))
+}
+
+fn letter_row(partition: u32, offset: i64, record: &Record) -> Value {
+    let mut row = view::row(partition, offset, record);
+    let fields = [
+        ("reason", queue::DEAD_LETTER_REASON),
+        ("error", queue::DEAD_LETTER_ERROR),
+        ("attempts", queue::DEAD_LETTER_ATTEMPTS),
+        ("source", queue::DEAD_LETTER_QUEUE),
+    ];
+    for (field, name) in fields {
+        row[field] = view::preview(header(record, name).map(|it| &it[..]), 300)["text"].take();
+    }
+    row
+}
+
+pub(in crate::console) async fn redrive_preview(call: &Call) -> Outcome {
+    let summary = describe(&call.session, Some(named(call))).await?.summary.unwrap_or_default();
+    let dead = dead_letters(&call.session, &summary)
+        .await?
+        .ok_or_else(|| invalid("the queue has no dead-letter queue"))?;
+    Ok(Reply::Page(
+        "redrive.html",
+        json!({
+            "queue": queue_json(&summary), "count": unfinished(&dead), "now": call.console.core.now().0,
+            "query": call.params.query(&["name", "namespace"]), "command": redrive_command(call).to_string(),
+        }),
+    ))
+}
+
+/// Moves the dead letters from before the preview.
+pub(in crate::console) async fn redrive(call: &Call) -> Outcome {
+    let request = v1::RedriveQueueRequest {
+        queue: Some(named(call)),
+        max_records: 0,
+        until_time_ms: call.params.number("until")?,
+    };
+    let (started, mut moved) = (Instant::now(), 0);
+    let rest = loop {
+        match call.session.redrive_queue(request.clone()).await?.moved {
+            0 => break "",
+            more => moved += more as usize,
+        }
+        if started.elapsed() >= REDRIVE_TIME_MAX {
+            break " More are left: redrive again, or use the command.";
+        }
+    };
+    let message =
+        format!("Moved {} back to the queue.{rest}", format::counted(moved, "dead letter"));
+    Reply::done(
+        format!("/queue?{}", call.params.query(&["name", "namespace"])),
+        message,
+        &redrive_command(call),
+    )
+}
+
+fn redrive_command(call: &Call) -> Command {
+    Command::new("queue redrive", call.params.text("name"))
+        .option("namespace", call.params.text("namespace"))
+}
+
+fn named(call: &Call) -> QueueName {
+    QueueName {
+        name: call.params.text("name").to_owned(),
+        namespace: call.params.text("namespace").to_owned(),
+    }
+}
+
+async fn describe(
+    session: &Session,
+    queue: Option<QueueName>,
+) -> Result<DescribeQueueResponse, Error> {
+    let no_leader =
+        |_| Error::new(ErrorCode::LeaderNotAvailable, "a partition of the queue does not respond");
+    timeout(COUNT_TIMEOUT, session.describe_queue(v1::DescribeQueueRequest { queue }))
+        .await
+        .map_err(no_leader)?
+}
+
+fn dead_letter_queue(summary: &QueueSummary) -> Option<QueueName> {
+    let name =
+        summary.settings.as_ref()?.dead_letter_queue.clone().filter(|name| !name.is_empty())?;
+    Some(QueueName { name, namespace: summary.queue.as_ref()?.namespace.clone() })
+}
+
+async fn dead_letters(
+    session: &Session,
+    summary: &QueueSummary,
+) -> Result<Option<DescribeQueueResponse>, Error> {
+    let Some(name) = dead_letter_queue(summary) else { return Ok(None) };
+    describe(session, Some(name)).await.map(Some)
+}
+
+fn unfinished(queue: &DescribeQueueResponse) -> u64 {
+    queue.partitions.iter().map(|it| it.ready + it.leased + it.delayed).sum()
+}
+
+fn counts(partitions: &[QueuePartition]) -> Value {
+    let sum = |count: fn(&QueuePartition) -> u64| partitions.iter().map(count).sum::<u64>();
+    json!({
+        "ready": sum(|it| it.ready), "leased": sum(|it| it.leased), "delayed": sum(|it| it.delayed), "dying": sum(|it| it.dying),
+        "dead_letter_error": partitions.iter().map(|it| &it.dead_letter_error).find(|it| !it.is_empty()),
+    })
+}

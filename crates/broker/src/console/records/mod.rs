@@ -1,0 +1,48 @@
+//! Reads records for the console, through the same call as any other client.
+//!
+//! `page` merges the partitions of a topic into one page, `scan` searches and tails them, and `view`
+//! turns a record into template variables.
+
+pub(super) mod page;
+pub(super) mod scan;
+pub(super) mod view;
+
+use std::ops::Range;
+
+use tidelog_core::{Error, Session};
+use tidelog_proto::v1::offset_spec::Spec;
+use tidelog_proto::v1::{FetchRecordsRequest, OffsetSpec, Record};
+
+/// Committed records of one partition.
+pub(super) struct Chunk {
+    pub(super) records: Vec<(i64, Record)>,
+    /// The offset at which to continue.
+    pub(super) next: i64,
+}
+
+/// Reads the first records in `range`: at most `count_max`, and about a megabyte.
+pub(super) async fn read(
+    session: &Session,
+    topic: &str,
+    partition: u32,
+    range: Range<i64>,
+    count_max: usize,
+) -> Result<Chunk, Error> {
+    let request = FetchRecordsRequest {
+        topic: topic.to_owned(),
+        partition,
+        start: Some(OffsetSpec { spec: Some(Spec::Offset(range.start)) }),
+        max_records: range.end.saturating_sub(range.start).clamp(1, count_max as i64) as u32,
+        max_bytes: 1 << 20,
+        ..Default::default()
+    };
+    let (response, _memory) = session.fetch_records(request).await?;
+    let records = response.records.into_iter().filter(|it| it.offset < range.end);
+    let records = records.map(|it| (it.offset, it.record.unwrap_or_default())).collect();
+    // A new leader may not have the records on its disk yet. Don't take that for a gap.
+    if response.next_offset <= range.start {
+        let message = format!("offset {} of partition {partition} cannot be read yet", range.start);
+        return Err(Error::new(tidelog_types::ErrorCode::OffsetNotAvailable, message));
+    }
+    Ok(Chunk { records, next: response.next_offset.min(range.end) })
+}

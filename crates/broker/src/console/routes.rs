@@ -1,0 +1,124 @@
+//! The console's URLs.
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::Method;
+use axum::routing::{MethodFilter, get, on, post};
+use futures_util::future::BoxFuture;
+
+use super::call::{Call, Outcome};
+use super::pages::{
+    groups, operations, overview, produce, queues, records, seek, topic_changes, topics,
+};
+use super::{api, assets, guard, request};
+
+/// A URL that needs a session.
+pub(super) struct Route {
+    method: Method,
+    path: &'static str,
+    pub(super) handler: fn(Call) -> BoxFuture<'static, Outcome>,
+}
+
+macro_rules! routes {
+    ($($method:ident $path:literal => $handler:path,)*) => {
+        &[$(Route {
+            method: Method::$method,
+            path: $path,
+            handler: |call| Box::pin(async move { $handler(&call).await }),
+        }),*]
+    };
+}
+
+/// The names of groups and queues may be any text, even "..", so they are in the query.
+static ROUTES: &[Route] = routes! {
+    GET "/" => overview::show,
+    GET "/topics" => topics::list,
+    GET "/new-topic" => topic_changes::create_form,
+    POST "/new-topic" => topic_changes::create,
+    GET "/topics/{topic}" => records::browse,
+    GET "/topics/{topic}/search" => records::search,
+    GET "/topics/{topic}/tail" => records::tail,
+    GET "/topics/{topic}/partitions" => topics::partitions,
+    GET "/topics/{topic}/partitions/{partition}/records/{offset}" => records::show,
+    GET "/topics/{topic}/partitions/{partition}/records/{offset}/value" => records::download,
+    GET "/topics/{topic}/produce" => produce::form,
+    POST "/topics/{topic}/produce" => produce::send,
+    GET "/topics/{topic}/config" => topics::config,
+    POST "/topics/{topic}/config" => topic_changes::configure,
+    GET "/topics/{topic}/trim" => topic_changes::trim_preview,
+    POST "/topics/{topic}/trim" => topic_changes::trim,
+    GET "/topics/{topic}/delete" => topic_changes::delete_preview,
+    POST "/topics/{topic}/delete" => topic_changes::delete,
+    GET "/groups" => groups::list,
+    GET "/group" => groups::show,
+    GET "/group/reset" => seek::preview,
+    POST "/group/reset" => seek::apply,
+    GET "/queues" => queues::list,
+    GET "/queue" => queues::show,
+    GET "/queue/redrive" => queues::redrive_preview,
+    POST "/queue/redrive" => queues::redrive,
+    GET "/operations" => operations::moves,
+    GET "/operations/transactions" => operations::transactions,
+    GET "/operations/users" => operations::users,
+    GET "/operations/acls" => operations::acls,
+    GET "/operations/audit" => operations::audit,
+    GET "/api/v1/health" => api::health,
+    GET "/api/v1/topics" => api::topics,
+    GET "/api/v1/topics/{topic}" => api::topic,
+    POST "/api/v1/topics/{topic}/records" => api::produce,
+    GET "/api/v1/topics/{topic}/partitions/{partition}/records" => api::read,
+    GET "/api/v1/groups" => api::groups,
+    GET "/api/v1/queues" => api::queues,
+};
+
+/// The method and the path of each console route that needs a session. For tests.
+#[doc(hidden)]
+#[must_use]
+pub fn console_routes() -> Vec<String> {
+    ROUTES.iter().map(|route| format!("{} {}", route.method, route.path)).collect()
+}
+
+pub(super) fn router() -> Router {
+    let mut router = Router::new()
+        .route("/login", get(request::show_login).post(request::log_in))
+        .route("/logout", post(request::log_out));
+    for asset in assets::ALL {
+        router = router
+            .route(asset.path, get(|request: Request| std::future::ready(asset.respond(&request))));
+    }
+    for route in ROUTES {
+        let method = MethodFilter::try_from(route.method.clone()).expect("it is GET or POST");
+        router =
+            router.route(route.path, on(method, move |it: Request| request::handle(route, it)));
+    }
+    router.fallback(request::not_found).layer(axum::middleware::from_fn(guard::protect))
+}
+
+/// The page with the form that posts to `route`.
+pub(super) fn form_of(route: &Route) -> Option<&'static Route> {
+    ROUTES.iter().find(|it| {
+        route.method == Method::POST && it.method == Method::GET && it.path == route.path
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_openapi_description_has_exactly_the_routes_of_the_api() {
+        let description: serde_json::Value =
+            serde_json::from_str(include_str!("assets/openapi.json")).unwrap();
+        let mut described = Vec::new();
+        for (path, methods) in description["paths"].as_object().unwrap() {
+            let methods = methods.as_object().unwrap().keys();
+            described
+                .extend(methods.map(|method| format!("{} /api/v1{path}", method.to_uppercase())));
+        }
+        let mut routes = console_routes();
+        routes.retain(|route| route.contains(" /api/"));
+        routes.sort();
+        described.sort();
+        assert_eq!(described, routes);
+    }
+}

@@ -1,0 +1,126 @@
+//! The rows for the console's routes.
+
+use futures_util::future::FutureExt;
+use tidelog_proto::v1::DescribeTopicsRequest;
+use tidelog_proto::v1::describe_topics_result::Result as Described;
+use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
+use tidelog_types::AUDIT_TOPIC;
+use tidelog_types::acl::AclOperation::{AlterConfigs, Create, Delete, Describe, Read, Write};
+use tidelog_types::acl::ResourceType::{Group, Topic};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+
+use super::Kind::{self, Filtered, Forwarded, Guarded as Plain};
+use super::{GROUP, QUEUE, Row, new_name, on_group, on_queue};
+use crate::kafka::client::TOPIC;
+use crate::security::guarded::{ADMIN, Guarded, Right, on_cluster, on_topic};
+
+/// Returns the response, or of a stream only its head.
+async fn request(cluster: &Guarded, id: u32, token: &str, target: &str, body: &str) -> String {
+    let token =
+        if token.is_empty() { String::new() } else { format!("authorization: Bearer {token}\r\n") };
+    let length = body.len();
+    let text = format!(
+        "{target} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{token}content-length: {length}\r\n\r\n{body}"
+    );
+    let (mut stream, mut response) =
+        (BufReader::new(crate::queues::connect(cluster, id, "console").await), String::new());
+    stream.write_all(text.as_bytes()).await.unwrap();
+    while stream.read_line(&mut response).await.unwrap() > "\r\n".len() {}
+    if !response.contains("x-ndjson") {
+        stream.read_to_string(&mut response).await.unwrap();
+    }
+    match &response[9..12] {
+        "401" => "UNAUTHENTICATED".to_owned(),
+        "303" if response.contains("location: /login") => "UNAUTHENTICATED".to_owned(),
+        "403" => "_AUTHORIZATION_FAILED".to_owned(),
+        _ => response,
+    }
+}
+
+async fn topic_id(cluster: &Guarded, id: u32, topic: &str) -> String {
+    let request = DescribeTopicsRequest { topics: vec![topic.into()], include_configs: false };
+    let response =
+        MetadataServiceClient::new(cluster.connect(id, ADMIN).await).describe_topics(request).await;
+    let Some(Described::Topic(topic)) = response.unwrap().into_inner().results.remove(0).result
+    else {
+        panic!()
+    };
+    topic.id
+}
+
+/// `fields` is the query of a GET and the body of a POST. In it, `NEW` is a new name, `TOPIC` the
+/// topic and `ID` its id.
+fn row(route: &'static str, fields: &'static str, rights: &[Right], kind: Kind) -> Row {
+    Row {
+        name: route,
+        rights: rights.into(),
+        kind,
+        call: Box::new(move |cluster, id, token| {
+            call(cluster, id, token, route, fields).boxed_local()
+        }),
+    }
+}
+
+async fn call(cluster: &Guarded, id: u32, token: &str, route: &str, fields: &str) -> String {
+    let topic = if route == "POST /topics/{topic}/delete" { new_name() } else { TOPIC.to_owned() };
+    if topic != TOPIC {
+        request(cluster, id, ADMIN, "POST /new-topic", &format!("name={topic}&replicas=1")).await;
+    }
+    let mut fields = fields.replace("NEW", &new_name()).replace("TOPIC", &topic);
+    if fields.contains("ID") {
+        fields = fields.replace("ID", &topic_id(cluster, id, &topic).await);
+    }
+    let target =
+        route.replace("{topic}", &topic).replace("{partition}", "0").replace("{offset}", "0");
+    match route.starts_with("GET") {
+        true => request(cluster, id, token, &format!("{target}?{fields}"), "").await,
+        false => request(cluster, id, token, &target, &fields).await,
+    }
+}
+
+#[rustfmt::skip]
+pub(super) fn rows() -> Vec<Row> {
+    let (describe, read, write) = ([on_topic(Describe)], [on_topic(Read)], [on_topic(Write)]);
+    let (cluster, group, queue) = ([on_cluster(Describe)], [on_group(Describe)], [on_queue(Describe)]);
+    let (ok, done) = (Forwarded("200 OK"), Forwarded("done="));
+    vec![
+        row("GET /", "", &cluster, Filtered("Ack latency")),
+        row("GET /topics", "q=TOPIC", &describe, Filtered("Replicas")),
+        row("GET /new-topic", "", &[], ok),
+        row("POST /new-topic", "name=NEW&replicas=1", &[(Create, Topic, "new-*")], done),
+        row("GET /topics/{topic}", "", &read, Forwarded("Offset 0 of partition 0")),
+        row("GET /topics/{topic}/search", "text=a", &read, ok),
+        row("GET /topics/{topic}/tail", "", &read, ok),
+        row("GET /topics/{topic}/partitions", "", &describe, ok),
+        row("GET /topics/{topic}/partitions/{partition}/records/{offset}", "", &read, ok),
+        row("GET /topics/{topic}/partitions/{partition}/records/{offset}/value", "", &read, ok),
+        row("GET /topics/{topic}/produce", "", &describe, ok),
+        row("POST /topics/{topic}/produce", "value=v", &write, done),
+        row("GET /topics/{topic}/config", "", &describe, ok),
+        row("POST /topics/{topic}/config", "name=segment.ms&value=7d", &[on_topic(AlterConfigs)], done),
+        row("GET /topics/{topic}/trim", "before=end", &describe, ok),
+        row("POST /topics/{topic}/trim", "id=ID&offsets=0:0", &[on_topic(Delete)], done),
+        row("GET /topics/{topic}/delete", "", &describe, ok),
+        row("POST /topics/{topic}/delete", "id=ID&confirm=TOPIC", &[(Delete, Topic, "new-*")], done),
+        row("GET /groups", "q=billing", &group, Filtered("Behind by")),
+        row("GET /group", "name=billing", &group, ok),
+        row("GET /group/reset", "name=billing&to=end", &group, ok),
+        row("POST /group/reset", "name=billing&offsets=TOPIC/0:0", &[on_group(Read), on_topic(Read)], done),
+        row("GET /queues", "q=jobs", &queue, Filtered("Leased")),
+        row("GET /queue", "name=jobs", &queue, ok),
+        row("GET /queue/redrive", "name=jobs", &[on_queue(Describe), (Describe, Topic, "jobs.dlq")], ok),
+        row("POST /queue/redrive", "name=jobs", &[on_queue(Write), (Read, Topic, "jobs.dlq"), (Read, Group, "queue.jobs.dlq")], done),
+        row("GET /operations", "", &[], ok),
+        row("GET /operations/transactions", "", &[], ok),
+        row("GET /operations/users", "", &cluster, ok),
+        row("GET /operations/acls", "", &cluster, ok),
+        row("GET /operations/audit", "", &[(Read, Topic, AUDIT_TOPIC)], Plain),
+        row("GET /api/v1/health", "", &cluster, ok),
+        row("GET /api/v1/topics", "", &describe, Filtered(TOPIC)),
+        row("GET /api/v1/topics/{topic}", "", &describe, ok),
+        row("POST /api/v1/topics/{topic}/records", r#"{"records": [{"value": "v"}]}"#, &write, ok),
+        row("GET /api/v1/topics/{topic}/partitions/{partition}/records", "", &read, ok),
+        row("GET /api/v1/groups", "", &group, Filtered(GROUP)),
+        row("GET /api/v1/queues", "", &queue, Filtered(QUEUE)),
+    ]
+}
