@@ -5,6 +5,7 @@
 //! ```text
 //! cargo run --release --example shop
 //! cargo run --release --example shop -- --mixed
+//! cargo run --release --example shop -- --live     # on a running `tidelog dev`
 //! ```
 //! This binary runs the scenario, and starts itself again as each service (`service KIND …`) and
 //! each broker (`server …`). See README.md for the services in Python and Node.
@@ -14,6 +15,7 @@
 mod audit;
 mod event;
 mod journal;
+mod live;
 mod process;
 mod scenario;
 mod services;
@@ -35,6 +37,10 @@ struct Args {
     role: Option<Role>,
     #[command(flatten)]
     scenario: ScenarioArgs,
+    /// Take orders on a running cluster until Ctrl-C, and kill nothing
+    #[arg(long, value_name = "BOOTSTRAP", num_args = 0..=1, default_missing_value = "127.0.0.1:7071")]
+    #[arg(value_delimiter = ',', conflicts_with = "ScenarioArgs")]
+    live: Option<Vec<String>>,
 }
 
 /// The subcommands that the scenario starts as child processes.
@@ -105,6 +111,9 @@ fn main() -> ExitCode {
 
 #[tokio::main]
 async fn run(args: Args) -> Result<ExitCode, Error> {
+    if let Some(bootstrap) = &args.live {
+        return live::run(bootstrap).await.map(|()| ExitCode::SUCCESS);
+    }
     let Some(Role::Service { kind, args }) = args.role else {
         let audit = scenario::run(&args.scenario).await?;
         println!("\n{audit}");

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use tidelog::demo::{connect, leader_now};
 use tidelog::local::{LocalCluster, Setup};
-use tidelog_client::Client;
 use tidelog_client::admin::NewTopic;
+use tidelog_client::{Client, ErrorCode};
 use tokio::time::sleep;
 
 use crate::audit::Audit;
@@ -16,10 +16,10 @@ use crate::{Error, ScenarioArgs, journal};
 
 const BROKERS: u32 = 3;
 const PARTITIONS: u32 = 6;
-const TOPIC: &str = "order_events";
+pub(crate) const TOPIC: &str = "order_events";
 /// The partition whose leader is killed.
 const VICTIM: u32 = 0;
-const CONSUMERS: [Kind; 3] = [Kind::Inventory, Kind::Shipping, Kind::Notification];
+pub(crate) const CONSUMERS: [Kind; 3] = [Kind::Inventory, Kind::Shipping, Kind::Notification];
 /// The number of orders per product, chosen so that the stock never runs out.
 const ORDERS_PER_PRODUCT: u32 = 40;
 /// A generous timeout for steps that normally take a second or two.
@@ -111,10 +111,16 @@ async fn run_in(args: &ScenarioArgs, dir: &Path) -> Result<Audit, Error> {
     Ok(Audit::read(&launcher, &CONSUMERS)?)
 }
 
-async fn create_topic(client: &Client) -> Result<(), Error> {
-    let topic = NewTopic::new(TOPIC.parse()?).partitions(PARTITIONS).replication_factor(BROKERS);
+/// Creates the topic with the cluster's default of three replicas, unless it exists.
+pub(crate) async fn create_topic(client: &Client) -> Result<(), Error> {
+    let topic = NewTopic::new(TOPIC.parse()?).partitions(PARTITIONS);
     for (_, created) in client.admin().create_topics([topic]).await? {
-        created?;
+        match created {
+            Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
+                return Err(error.into());
+            }
+            _ => {}
+        }
     }
     Ok(())
 }

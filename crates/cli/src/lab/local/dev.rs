@@ -212,6 +212,10 @@ fn welcome(
         text += &access.kafka;
         at += &format!(" {}", access.options);
     }
+    text += &format!("\nthe console is at {}\n", front_ends.console_url());
+    if let Some(access) = access {
+        text += &format!("log in with the token in {}\n", access.token_file.display());
+    }
     text + &format!(
         "\ndata and logs are in {}\n\ntry in another terminal:\n\n  \
          tidelog topic create orders --partitions 3{at}\n  \

@@ -1,4 +1,4 @@
-//! The Kafka, AMQP and SQS ports of `tidelog dev`.
+//! The Kafka, AMQP, SQS and console ports of `tidelog dev`.
 
 use std::net::Ipv4Addr;
 
@@ -18,29 +18,37 @@ pub(super) struct FrontEnds {
     pub(super) kafka: Ports,
     amqp: Ports,
     sqs: Ports,
+    /// Only broker 1 has a console.
+    console: Ports,
 }
 
 impl FrontEnds {
     /// Chooses the ports. By default, broker 1 gets each protocol's usual port, and each further
     /// broker the next one.
     pub(super) fn choose(nodes: usize, any_free: bool) -> Result<Self, Error> {
-        let ports = |protocol, first: u16| match any_free {
+        let ports = |protocol, first: u16, nodes| match any_free {
             true => Ok(Ports { ports: free_ports(nodes)?, notes: Vec::new() }),
             false => Ports::preferring(protocol, (first..).take(nodes)),
         };
         Ok(Self {
-            kafka: ports("Kafka", 9092)?,
-            amqp: ports("AMQP", 5672)?,
-            sqs: ports("SQS", 9324)?,
+            kafka: ports("Kafka", 9092, nodes)?,
+            amqp: ports("AMQP", 5672, nodes)?,
+            sqs: ports("SQS", 9324, nodes)?,
+            console: ports("the console", 8080, 1)?,
         })
     }
 
-    /// Adds the AMQP and SQS listeners to the configuration files that the cluster has just written.
+    /// Adds the optional listeners to the configuration files that the cluster has just written.
     pub(super) fn configure(&self, cluster: &LocalCluster) -> Result<(), Error> {
         for (index, broker) in cluster.brokers().iter().enumerate() {
             let path = broker.config();
             let mut text = std::fs::read_to_string(path).map_err(Error::at("read", path))?;
-            for (name, ports) in [(Endpoint::Amqp, &self.amqp), (Endpoint::Sqs, &self.sqs)] {
+            let listeners = [
+                (Endpoint::Amqp, &self.amqp),
+                (Endpoint::Sqs, &self.sqs),
+                (Endpoint::Console, &self.console),
+            ];
+            for (name, ports) in listeners.into_iter().filter(|(_, it)| index < it.ports.len()) {
                 text += &format!("\n[listener.{name}]\nbind = \"{}\"\n", ports.address(index));
             }
             std::fs::write(path, text).map_err(Error::at("write", path))?;
@@ -50,8 +58,15 @@ impl FrontEnds {
 
     /// Returns the lines that list the ports which are not the default.
     pub(super) fn notes(&self) -> String {
-        let notes = [&self.kafka, &self.amqp, &self.sqs].into_iter().flat_map(|it| &it.notes);
+        let notes = [&self.kafka, &self.amqp, &self.sqs, &self.console]
+            .into_iter()
+            .flat_map(|it| &it.notes);
         notes.map(|note| format!("{note}\n")).collect()
+    }
+
+    /// The console stays in plaintext in a secure cluster, because a browser would not trust its CA.
+    pub(super) fn console_url(&self) -> String {
+        format!("http://{}", self.console.address(0))
     }
 
     /// Returns the lines that tell AMQP and SQS clients where to connect.

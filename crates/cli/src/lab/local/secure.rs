@@ -21,10 +21,12 @@ pub(super) struct Access {
     pub(super) options: String,
     /// The settings for Kafka clients.
     pub(super) kafka: String,
+    /// The file with the administrator's token.
+    pub(super) token_file: std::path::PathBuf,
 }
 
 /// Makes the brokers require TLS and enforce ACLs, with the certificates and the token in `root`.
-/// Creates those on the first run. The HTTP listeners stay in plaintext, on the loopback address.
+/// Creates those on the first run. The HTTP listeners and the console stay in plaintext, on the loopback address.
 pub(super) fn secure(cluster: &LocalCluster, root: &Path) -> Result<Access, Failure> {
     let specs: Vec<BrokerSpec> = cluster.brokers().iter().map(spec).collect();
     let mut directory = match Directory::exists(root) {
@@ -44,7 +46,11 @@ pub(super) fn secure(cluster: &LocalCluster, root: &Path) -> Result<Access, Fail
     if needs_renewal(&admin.join("client.pem")) {
         directory.issue_client(ADMIN, None)?;
     }
-    Ok(Access { options: directory.admin_flags(), kafka: kafka_settings(&admin) })
+    Ok(Access {
+        options: directory.admin_flags(),
+        kafka: kafka_settings(&admin),
+        token_file: directory.admin_token_file(),
+    })
 }
 
 fn spec(broker: &Broker) -> BrokerSpec {
