@@ -24,7 +24,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         return
     for item in items:
         control = "rabbitmq" if item.path.parent.name == "amqp" else "kafka"
-        if item.get_closest_marker("tidelog_only"):
+        if item.get_closest_marker("tidelog_only") or item.path.parent.name == "console":
             item.add_marker(pytest.mark.skip(reason="applies only to Tidelog"))
         elif control != against:
             item.add_marker(pytest.mark.skip(reason=f"its control is {control}"))

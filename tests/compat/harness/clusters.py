@@ -80,7 +80,8 @@ class Cluster(ABC):
 class Tidelog(Cluster):
     """Three Tidelog brokers with the Kafka listener.
 
-    `front_ends` opens further listeners: "amqp" and "sqs". `listeners` has their addresses.
+    `front_ends` opens further listeners: "amqp", "sqs" and "console". `listeners` has their
+    addresses.
     """
 
     def __init__(self, folder: Path, binary: Path, front_ends: Sequence[str] = ()) -> None:

@@ -35,6 +35,9 @@ class Installed:
     def node(self) -> Command:
         return ["env", f"NODE_PATH={self._find('node/node_modules', 'Node.js and npm')}", "node"]
 
+    def axe(self) -> Path:
+        return self._find("node/node_modules/axe-core/axe.min.js", "Node.js and npm")
+
     def kcat(self) -> Command:
         if not (self._folder / "kcat").exists() and shutil.which("kcat"):
             return ["kcat"]
