@@ -1,7 +1,9 @@
-// ESLint's recommended rules, for Node.js scripts. .ci/lint.sh installs the packages.
+// ESLint's recommended rules, for Node.js scripts and the console's.
+// .ci/lint.sh installs the packages.
 "use strict";
 
 module.exports = [
   require("@eslint/js").configs.recommended,
   { languageOptions: { sourceType: "commonjs", globals: require("globals").node } },
+  { files: ["crates/broker/**"], languageOptions: { sourceType: "script", globals: require("globals").browser } },
 ];

@@ -32,9 +32,11 @@ fi
 mapfile -t javascript < <(files_of '\.c?js$' '^#!.*node')
 if command -v npm > /dev/null; then
     npm install --prefix "$TARGET/eslint" --prefer-offline --no-audit --no-fund --silent \
-        eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1
+        eslint@10.17.0 @eslint/js@10.0.1 globals@17.15.1 typescript@7.1.2
     NODE_PATH=$TARGET/eslint/node_modules "$TARGET/eslint/node_modules/.bin/eslint" \
         --config .ci/eslint.config.js --max-warnings 0 "${javascript[@]}"
+    "$TARGET/eslint/node_modules/.bin/tsc" --allowJs --checkJs --noEmit --strict --target es2022 \
+        crates/broker/src/console/assets/console.js
 else
     skip "eslint: npm is not installed"
 fi
