@@ -33,7 +33,7 @@ impl Store {
             }
             "fjall" => {
                 let builder = fjall::Database::builder(dir).cache_size(CACHE_BYTES);
-                let database = builder.worker_threads(1).max_journaling_size(64 << 20).open()?;
+                let database = builder.worker_threads(2).max_journaling_size(64 << 20).open()?;
                 let options =
                     || fjall::KeyspaceCreateOptions::default().max_memtable_size(16 << 20);
                 let rows = database.keyspace("rows", options)?;
@@ -114,7 +114,9 @@ fn main() -> Result<()> {
     child.kill()?;
     child.wait()?;
     let started = Instant::now();
-    assert!(Store::open(name, dir)?.contains(0)?);
+    let store = Store::open(name, dir)?;
+    assert!(store.contains(0)?);
     println!("{name}: {}, reopened in {:.1?}", report.trim(), started.elapsed());
+    drop(store);
     Ok(std::fs::remove_dir_all(dir)?)
 }
