@@ -66,16 +66,16 @@ pub(crate) struct Report {
     transactions: Figures,
     /// What the clients of the queue did.
     queues: Figures,
-    /// Whether a replica with a torn tail was still waiting for a wiped broker after healing.
-    waited_for_wiped: bool,
+    /// Whether a replica with a torn tail was still waiting for an absent replica after healing.
+    waited_with_torn_tail: bool,
     simulated: Duration,
 }
 
 impl Report {
     /// Returns why the run is void (inconclusive), if it is.
     pub(crate) fn void(&self) -> Option<String> {
-        if self.waited_for_wiped {
-            return Some("a replica with a torn tail waited for a wiped broker".to_owned());
+        if self.waited_with_torn_tail {
+            return Some("a replica with a torn tail waited for an absent replica".to_owned());
         }
         let fired: u32 = self.fired.values().sum();
         let why = |few: bool, what: &str| few.then(|| format!("too few {what}"));
@@ -212,12 +212,14 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         kafka: history.kafka.clone(),
         transactions: history.transactions.figures.clone(),
         queues: history.queues.clone(),
-        waited_for_wiped: plan.wipes()
-            && trace.look(|text| torn_tail_wait::outlasted(plan.heal, text)),
+        waited_with_torn_tail: trace.look(|text| {
+            (plan.wipes() || torn_tail_wait::blocked_a_repair(plan.heal, text))
+                && torn_tail_wait::outlasted(plan.heal, text)
+        }),
         simulated: sim.elapsed(),
     };
     let mut violations = invariants::check(&history, trace);
-    if report.waited_for_wiped {
+    if report.waited_with_torn_tail {
         violations.retain(|found| !torn_tail_wait::AVAILABILITY.contains(&found.invariant));
     }
     Verdict { violations, report }
