@@ -165,7 +165,6 @@ fn a_secure_dev_cluster_works_with_the_commands_that_it_prints() {
     let flags = &create[create.find(" -b ").unwrap()..];
     let status = run(dir, &format!("security status -o json {flags}")).item();
     assert_eq!(status["brokers"].as_array().unwrap().len(), 3);
-    let step =
-        serde_json::json!({"listener": "http", "mode": "accept", "safe": true, "obstacles": []});
-    assert_eq!(status["next_steps"], serde_json::json!([step]));
+    let step = |listener| serde_json::json!({"listener": listener, "mode": "accept", "safe": true, "obstacles": []});
+    assert_eq!(status["next_steps"], serde_json::json!([step("http"), step("console")]));
 }

@@ -102,6 +102,7 @@ messages! {
     SettleRequest, SettleResponse, WorkRequest, WorkResponse, DispatchRequest, LeaseOperation,
     SettleOperation, PeerSettlement, InspectOperation, ReviveOperation, AppendUniqueOperation,
     DispatchResponse, LeasedRecord,
+    ReportActivityRequest, ReportActivityResponse, LatencyBucket, ActivityOfReplica, ActivityOfGroup,
 }
 
 /// The first two input bytes select the message type, and the rest is the message. The low byte is
