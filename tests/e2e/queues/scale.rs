@@ -1,6 +1,6 @@
 //! Measures how a queue scales with its workers and its backlog. Run with `--nocapture`.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -15,16 +15,18 @@ use crate::stage::Stage;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a measurement"]
 async fn workers_outnumber_partitions() {
-    const JOBS: u32 = 6_000;
+    // Each run takes the same time, so its start and its end weigh the same.
+    const JOBS_PER_WORKER: u32 = 1_250;
     let mut stage = Stage::with(3, |_| ()).await;
     stage.start_all().await;
     let client = stage.client().await;
     client.queue("jobs").create(NewQueue::new().partitions(4)).await.unwrap();
     for workers in [4, 16, 4, 16, 4, 16] {
-        produce(&client, (0..JOBS).map(|job| Record::to("jobs").key(job.to_string()).value("job")))
+        let jobs = JOBS_PER_WORKER * workers as u32;
+        produce(&client, (0..jobs).map(|job| Record::to("jobs").key(job.to_string()).value("job")))
             .await;
-        let elapsed = work(&client, workers, 1, JOBS, Duration::from_millis(5)).await;
-        println!("{workers} workers: {:.0} jobs/s", f64::from(JOBS) / elapsed.as_secs_f64());
+        let elapsed = work(&client, workers, 1, jobs, Duration::from_millis(5)).await;
+        println!("{workers} workers: {:.0} jobs/s", f64::from(jobs) / elapsed.as_secs_f64());
         assert_eq!(client.queue("jobs").describe().await.unwrap().unfinished(), 0);
     }
 }
@@ -58,9 +60,10 @@ async fn work(
     length: Duration,
 ) -> Duration {
     let done = Arc::new(Semaphore::new(0));
-    let (started, finished) = (Instant::now(), std::sync::OnceLock::new());
-    let run = async |_| {
-        let counter = Arc::clone(&done);
+    let (started, finished) = (Instant::now(), Arc::new(OnceLock::new()));
+    let run = |_| {
+        let (counter, done, finished) =
+            (Arc::clone(&done), Arc::clone(&done), Arc::clone(&finished));
         let handler = move |_| {
             let counter = Arc::clone(&counter);
             async move {
@@ -69,18 +72,14 @@ async fn work(
                 Ok(())
             }
         };
-        let stop = async {
+        let stop = async move {
             drop(done.acquire_many(jobs).await);
             finished.get_or_init(|| started.elapsed());
         };
-        client
-            .queue("jobs")
-            .worker(handler)
-            .concurrency(concurrency)
-            .run_until(stop)
-            .await
-            .unwrap();
+        tokio::spawn(client.queue("jobs").worker(handler).concurrency(concurrency).run_until(stop))
     };
-    join_all((0..workers).map(run)).await;
+    for stats in join_all((0..workers).map(run)).await {
+        stats.unwrap().unwrap();
+    }
     *finished.get().unwrap()
 }

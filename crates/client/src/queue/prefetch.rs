@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::Job;
 
 /// Jobs that take longer than this are not prefetched.
-const HORIZON: Duration = Duration::from_millis(100);
+const HORIZON: Duration = Duration::from_millis(200);
 
-const WAIT_MAX: Duration = Duration::from_millis(500);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The leased records that wait for a handler, oldest first.
 #[derive(Debug, Default)]
@@ -67,8 +67,8 @@ mod tests {
         let mut prefetch = Prefetch::default();
         assert_eq!(prefetch.target(4), 0);
         prefetch.record_duration(Duration::from_millis(5));
-        assert_eq!(prefetch.target(4), 80);
-        prefetch.record_duration(Duration::from_secs(1));
+        assert_eq!(prefetch.target(4), 160);
+        prefetch.record_duration(Duration::from_secs(2));
         assert_eq!(prefetch.target(4), 0);
     }
 }

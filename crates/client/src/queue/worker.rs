@@ -27,6 +27,10 @@ const RECEIVE_WAIT: Duration = Duration::from_secs(1);
 /// How long the worker takes no records after a request failed or a dependency was unavailable.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// How long a result waits for others to share its Settle, while the worker has prefetched records to
+/// go on with.
+const SETTLE_LINGER: Duration = Duration::from_millis(100);
+
 const DEFAULT_PREFETCH: usize = 256;
 
 /// Calls a handler for each record of a queue, and renews the leases while it runs.
@@ -72,8 +76,8 @@ impl<H: Handler> Worker<H> {
     }
 
     /// Sets the most records that the worker leases ahead of its handlers. The default is 256, and 0
-    /// turns prefetching off. The worker only takes what it expects to finish within 100 ms, and
-    /// releases the records that it has not started within 500 ms. If the process crashes, its
+    /// turns prefetching off. The worker only takes what it expects to finish within 200 ms, and
+    /// releases the records that it has not started within 1 s. If the process crashes, its
     /// prefetched records count as failed deliveries.
     pub fn prefetch(mut self, records_max: usize) -> Self {
         self.prefetch = records_max;
@@ -97,7 +101,7 @@ impl<H: Handler> Worker<H> {
         loop {
             run.start_handlers(&self.handler, self.concurrency);
             run.start_requests(&self.queue, self.concurrency, self.prefetch);
-            let stale_at = run.prefetch.deadline();
+            let (stale_at, linger_until) = (run.prefetch.deadline(), run.linger_until);
             if run.is_stopping && run.held.is_empty() && run.receiving.is_none() {
                 return run.error.map_or(Ok(run.stats), Err);
             }
@@ -110,6 +114,7 @@ impl<H: Handler> Worker<H> {
                 (actions, result) = finish(&mut run.settling) => run.settled(actions, result),
                 jobs = finish(&mut run.receiving) => run.received(jobs, self.concurrency),
                 Some(()) = OptionFuture::from(stale_at.map(sleep_until)) => run.release_prefetched(),
+                Some(()) = OptionFuture::from(linger_until.map(sleep_until)) => {}
             }
         }
     }
@@ -132,6 +137,8 @@ struct Run {
     handlers: JoinSet<(Receipt, Action, Duration)>,
     /// The results that wait for the next Settle.
     results: Actions,
+    /// Until when `results` wait for more.
+    linger_until: Option<Instant>,
     receiving: Request<Result<Vec<Job>, Error>>,
     settling: Request<(Actions, Result<Vec<Outcome>, Error>)>,
     renewing: Request<()>,
@@ -181,7 +188,8 @@ impl Run {
     }
 
     fn start_requests(&mut self, queue: &Queue, concurrency: usize, prefetch_max: usize) {
-        if self.settling.is_none() && !self.results.is_empty() {
+        self.linger_until.take_if(|time| *time <= Instant::now() || self.prefetch.len() == 0);
+        if self.settling.is_none() && !self.results.is_empty() && self.linger_until.is_none() {
             let (queue, actions) = (queue.clone(), std::mem::take(&mut self.results));
             self.settling = Some(Box::pin(async move {
                 let result = queue.settle_all(&actions).await;
@@ -221,6 +229,9 @@ impl Run {
     fn handled(&mut self, (receipt, action, duration): (Receipt, Action, Duration)) {
         self.suspects.remove(&receipt);
         self.prefetch.record_duration(duration);
+        if self.results.is_empty() {
+            self.linger_until = Some(Instant::now() + SETTLE_LINGER);
+        }
         if matches!(action, Action::Release(_)) {
             self.paused_until = Some(Instant::now() + PAUSE);
             self.release_prefetched();
