@@ -1,32 +1,13 @@
-//! One broker's report of its activity, and `ActivityPeerService`, which serves it.
+//! One broker's report of its activity.
 
-use std::sync::Arc;
-
-use tidelog_proto::v1::activity_peer_service_server::ActivityPeerService;
 use tidelog_proto::v1::{
-    ActivityOfGroup, ActivityOfReplica, LatencyBucket, ReportActivityRequest,
-    ReportActivityResponse,
+    ActivityOfGroup, ActivityOfReplica, LatencyBucket, ReportActivityResponse,
 };
-use tonic::{Request, Response, Status};
 
 use crate::Core;
 use crate::cluster::Cluster;
 
-/// The service on the internal listener.
-#[derive(Debug)]
-pub(crate) struct ActivityPeer(pub(crate) Arc<Core>);
-
-#[tonic::async_trait]
-impl ActivityPeerService for ActivityPeer {
-    async fn report_activity(
-        &self,
-        _: Request<ReportActivityRequest>,
-    ) -> Result<Response<ReportActivityResponse>, Status> {
-        Ok(Response::new(of(&self.0, &*self.0.cluster()?).await))
-    }
-}
-
-pub(super) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse {
+pub(crate) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse {
     let mut replicas = Vec::new();
     for replica in cluster.hosted.all() {
         let Some(partition) = replica.partition() else { continue };

@@ -2,9 +2,10 @@
 //!
 //! A broker sends a request to another broker through `forward`, over the pooled `connections`. It
 //! serves six services that only brokers call: `RaftService`, `controller`, `propagation`,
-//! `transactions`, `queues` and `activity::report`. A forwarded client request arrives at the ordinary
+//! `transactions`, `queues` and `activity`. A forwarded client request arrives at the ordinary
 //! public service on the internal listener.
 
+mod activity;
 mod admission;
 pub(crate) mod connections;
 pub(crate) mod controller;
@@ -28,7 +29,6 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::Core;
-use crate::activity::report::ActivityPeer;
 use crate::limits::{MESSAGE_BYTES_MAX, RAFT_MESSAGE_BYTES_MAX};
 
 impl Core {
@@ -74,7 +74,7 @@ impl Core {
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         Routes::from(router)
             .add_service(queues)
-            .add_service(ActivityPeerServiceServer::new(ActivityPeer(Arc::clone(self))))
+            .add_service(ActivityPeerServiceServer::new(activity::ActivityPeer(Arc::clone(self))))
             .add_service(controller)
             .add_service(propagation)
             .add_service(transactions)
