@@ -79,7 +79,7 @@ def test_the_console_keeps_working_while_a_broker_is_killed(
 
 @pytest.mark.slow
 @pytest.mark.own_cluster
-def test_moves_and_drains_are_listed_until_they_end(
+def test_a_move_is_listed_until_it_ends(
     console: Console, cluster: Tidelog, cli: Cli, http: Http
 ) -> None:
     cli.run("topic", "create", "orders", "--replication-factor", 1)

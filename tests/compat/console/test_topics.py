@@ -8,6 +8,7 @@ import subprocess
 import pytest
 from harness.cli import Cli
 from harness.console import Console, Http
+from harness.processes import wait_until
 from harness.rdkafka import Rdkafka, unique
 from playwright.sync_api import expect
 
@@ -30,10 +31,12 @@ def test_a_topic_is_created_configured_trimmed_and_deleted(
     expect(console.page.get_by_role("alert")).to_contain_text("retention.ms")
     console.inspect("new-topic")
     console.fill({"Configs": "retention.ms=2d"}, "Create")
-    console.shows("No records")
+    console.shows(f"Created topic {name}.")
     assert (
         console.command() == f"tidelog topic create {name} --partitions 3 --config retention.ms=2d"
     )
+    empty = console.page.get_by_text("No records")
+    wait_until(lambda: empty.count() or not console.page.reload(), "the partitions' leaders")
     console.inspect("records-empty")
 
     console.follow("Config")
