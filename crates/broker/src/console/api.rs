@@ -23,7 +23,7 @@ const CONTAINERS_MAX: usize = 100_000;
 #[serde(deny_unknown_fields)]
 struct NewRecord {
     key: Option<Data>,
-    /// It must be given, so that a tombstone is never written by accident.
+    /// Required, even if null, so that a forgotten value does not write a tombstone.
     #[serde(deserialize_with = "Option::deserialize")]
     value: Option<Data>,
     #[serde(default)]

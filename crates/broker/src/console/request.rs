@@ -185,7 +185,7 @@ impl Exchange {
         if !self.is_api() {
             /// Each field takes memory beyond its bytes.
             const FIELDS_MAX: usize = 200;
-            // The URL says what is changed, so a field cannot override it.
+            // The URL names the topic, group or queue to change, so a form field cannot replace it.
             for (name, value) in form_urlencoded::parse(&bytes).take(FIELDS_MAX) {
                 self.params.0.entry(name.into()).or_insert_with(|| value.replace("\r\n", "\n"));
             }

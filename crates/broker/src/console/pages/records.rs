@@ -54,7 +54,8 @@ async fn list(call: &Call, topic: &TopicDescription) -> Result<Value, Error> {
     } else if has_filter {
         return Ok(json!({"scan": "search", "query": query}));
     }
-    // Look up the high watermarks first. A committed end that is below them later is held back.
+    // Look up the high watermarks before the last stable offsets, so that a record that arrives in
+    // between does not count as held back by an open transaction.
     let logs = offsets::logs(&call.session, &topic.name, partitions.clone()).await?;
     let (mut online, mut offline) = (BTreeMap::new(), Vec::new());
     for (partition, log) in partitions.into_iter().zip(logs) {
@@ -166,7 +167,7 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
 }
 
 pub(in crate::console) async fn download(call: &Call) -> Outcome {
-    // The read has shown that the topic's name is valid, so it needs no quoting.
+    // The read succeeds only for a valid topic name, which is safe in a header without escaping.
     let (partition, offset, record) = named_record(call).await?;
     let attachment =
         format!("attachment; filename=\"{}-{partition}-{offset}.bin\"", call.params.text("topic"));

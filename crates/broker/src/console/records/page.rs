@@ -52,7 +52,7 @@ pub(in crate::console) async fn read_page(
     order: Order,
     to_row: ToRow,
 ) -> Result<Page, Error> {
-    // Among many partitions, each contributes few rows.
+    // The more partitions share a page, the fewer records are read from each.
     let wanted = (8 * PAGE_ROWS / ranges.values().filter(|it| !it.is_empty()).count().max(1))
         .clamp(PAGE_ROWS / 4, PAGE_ROWS);
     let read = |(partition, unread)| async move {
