@@ -1,0 +1,193 @@
+//! Compiles a JSON Schema into nodes.
+//!
+//! Subschemas wait in a queue and each is compiled once, so references cause neither recursion nor
+//! repeated work. Definitions that nothing refers to are not compiled.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::pattern::Patterns;
+use super::resources::{Draft, Resources, Value, address};
+use super::{ANY, Criterion, Model, Node, NodeId};
+use crate::error::quote;
+use crate::json::{self, Json};
+use crate::limits::DEPTH_MAX;
+use crate::{Dependency, InvalidSchema};
+
+pub(super) type Result<T> = std::result::Result<T, InvalidSchema>;
+
+const COMBINATIONS: [(&str, Criterion); 3] =
+    [("allOf", Criterion::All), ("anyOf", Criterion::Any), ("oneOf", Criterion::One)];
+
+const REFERENCES: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
+
+/// Returns the model and the normalized text.
+pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<(Model, String)> {
+    // A property takes two levels of JSON.
+    let parse = |text| json::parse(text, 2 * DEPTH_MAX + 2).map_err(InvalidSchema::new);
+    let root = parse(text)?;
+    let mut documents = Vec::new();
+    for Dependency { name, text } in dependencies {
+        documents.push((name, parse(text).map_err(|it| it.within("reference", name))?));
+    }
+    let mut resources = Resources::default();
+    resources.add("", &root)?;
+    for (name, document) in &documents {
+        resources.add(name, document).map_err(|it| it.within("reference", name))?;
+    }
+    let compiler = Compiler {
+        resources,
+        patterns: Patterns::default(),
+        model: Model { nodes: vec![Node::Any], root: ANY, defaults: BTreeSet::new() },
+        ids: HashMap::new(),
+        queue: Vec::new(),
+    };
+    Ok((compiler.run(&root)?, root.canonical()))
+}
+
+pub(super) struct Compiler<'a> {
+    pub(super) resources: Resources<'a>,
+    pub(super) patterns: Patterns,
+    model: Model,
+    ids: HashMap<usize, NodeId>,
+    /// Each subschema that waits to be compiled, with the name that errors call it by.
+    queue: Vec<(NodeId, Value<'a>, &'a str)>,
+}
+
+impl<'a> Compiler<'a> {
+    fn run(mut self, root: Value<'a>) -> Result<Model> {
+        self.model.root = self.enqueue(root, "#");
+        while let Some((id, schema, name)) = self.queue.pop() {
+            self.model.nodes[id] = self.node(schema).map_err(|it| it.within("schema", name))?;
+            if schema.get("default").is_some() {
+                self.model.defaults.insert(id);
+            }
+        }
+        shorten_references(&mut self.model)?;
+        Ok(self.model)
+    }
+
+    /// Returns the id that the subschema will have.
+    pub(super) fn enqueue(&mut self, schema: Value<'a>, name: &'a str) -> NodeId {
+        if let Some(&id) = self.ids.get(&address(schema)) {
+            return id;
+        }
+        let id = self.add(Node::Any);
+        self.ids.insert(address(schema), id);
+        self.queue.push((id, schema, name));
+        id
+    }
+
+    pub(super) fn child(&mut self, schema: Value<'a>, keyword: &'a str) -> Option<NodeId> {
+        schema.get(keyword).map(|it| self.enqueue(it, keyword))
+    }
+
+    pub(super) fn combine(&mut self, criterion: Criterion, mut parts: Vec<Node>) -> Node {
+        if parts.len() <= 1 {
+            return parts.pop().unwrap_or(Node::Any);
+        }
+        Node::Combination(criterion, parts.into_iter().map(|it| self.add(it)).collect())
+    }
+
+    fn node(&mut self, schema: Value<'a>) -> Result<Node> {
+        match schema {
+            Json::Bool(true) => return Ok(Node::Any),
+            Json::Bool(false) => return Ok(Node::Never),
+            Json::Object(_) => {}
+            _ => return Err(InvalidSchema::new("a schema must be an object or a boolean")),
+        }
+        let mut parts = self.references(schema)?;
+        // Before draft 2019-09, the siblings of `$ref` are ignored.
+        let is_modern = self.resources.draft(schema) >= Draft::V2019;
+        if parts.is_empty() || is_modern {
+            parts.extend(enumerations(schema)?);
+            parts.extend(self.applicators(schema)?);
+            parts.extend(self.types(schema)?);
+        }
+        let node = self.combine(Criterion::All, parts);
+        if !is_modern || evaluates_alone(schema) {
+            return Ok(node);
+        }
+        let properties = self.child(schema, "unevaluatedProperties");
+        Ok(match (properties, self.child(schema, "unevaluatedItems")) {
+            (None, None) => node,
+            (_, items) => Node::Unevaluated { inner: self.add(node), properties, items },
+        })
+    }
+
+    fn references(&mut self, schema: Value<'a>) -> Result<Vec<Node>> {
+        let mut parts = Vec::new();
+        for keyword in REFERENCES {
+            let Some(url) = keyword_as(schema, keyword, "a string", Json::as_str)? else {
+                continue;
+            };
+            let target = self.resources.resolve(schema, url).ok_or_else(|| {
+                let url = quote(url);
+                InvalidSchema::new(format!(
+                    "{keyword} {url} not found: define it or add a reference"
+                ))
+            })?;
+            parts.push(Node::Reference(self.enqueue(target, url)));
+        }
+        Ok(parts)
+    }
+
+    fn applicators(&mut self, schema: Value<'a>) -> Result<Vec<Node>> {
+        let mut parts = Vec::new();
+        for (keyword, criterion) in COMBINATIONS {
+            if let Some(items) = keyword_as(schema, keyword, "an array", Json::as_array)? {
+                let ids = items.iter().map(|it| self.enqueue(it, keyword)).collect();
+                parts.push(Node::Combination(criterion, ids));
+            }
+        }
+        parts.extend(self.child(schema, "not").map(Node::Not));
+        if schema.get("if").is_some() {
+            let ids = ["if", "then", "else"].map(|it| self.child(schema, it).unwrap_or(ANY));
+            parts.push(Node::Conditional(ids));
+        }
+        Ok(parts)
+    }
+
+    fn add(&mut self, node: Node) -> NodeId {
+        self.model.nodes.push(node);
+        self.model.nodes.len() - 1
+    }
+}
+
+/// Whether no subschema evaluates the same value. `unevaluatedProperties` then means the same as
+/// `additionalProperties`, and likewise for items.
+pub(super) fn evaluates_alone(schema: Value<'_>) -> bool {
+    let others = ["allOf", "anyOf", "oneOf", "if", "dependentSchemas", "dependencies", "contains"];
+    others.iter().chain(&REFERENCES).all(|keyword| schema.get(keyword).is_none())
+}
+
+/// Reads an optional keyword, and refuses it if `convert` does.
+pub(super) fn keyword_as<'a, T>(
+    schema: Value<'a>,
+    keyword: &str,
+    expected: &str,
+    convert: fn(Value<'a>) -> Option<T>,
+) -> Result<Option<T>> {
+    let invalid = || InvalidSchema::new(format!("\"{keyword}\" must be {expected}"));
+    schema.get(keyword).map(|it| convert(it).ok_or_else(invalid)).transpose()
+}
+
+fn enumerations(schema: Value<'_>) -> Result<Vec<Node>> {
+    let listed = keyword_as(schema, "enum", "an array", Json::as_array)?;
+    let lists = listed.into_iter().chain(schema.get("const").map(std::slice::from_ref));
+    Ok(lists.map(|values| Node::Enum(values.iter().map(Json::canonical).collect())).collect())
+}
+
+/// Points each reference at the end of its chain, and refuses chains that have none.
+fn shorten_references(model: &mut Model) -> Result<()> {
+    for id in 0..model.nodes.len() {
+        let chain = std::iter::successors(Some(id), |&it| Some(model.resolve(it)));
+        let end = chain.take(DEPTH_MAX).find(|&it| !matches!(model.nodes[it], Node::Reference(_)));
+        let end = end.ok_or_else(|| {
+            InvalidSchema::new(format!("$ref forms a cycle, or a chain of {DEPTH_MAX} or more"))
+        })?;
+        if end != id {
+            model.nodes[id] = Node::Reference(end);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,37 @@
+//! The logic of a Confluent-compatible schema registry, without I/O.
+//!
+//! [`Schema::parse`] compiles Avro, JSON Schema or Protobuf into a flat table of types that refer
+//! to each other by index. Compatibility checks, validation and decoding walk that table. The
+//! compatibility rules and their names are those of Confluent's registry.
+//!
+//! # Untrusted input
+//!
+//! Brokers run this code on schemas and records from clients. Every walk therefore has a depth
+//! limit that fits a 2 MiB stack in a debug build, and a budget of steps where references can
+//! multiply the work. The `limits` module lists them. References resolve only to the given
+//! dependencies and to built-in files: nothing is fetched.
+//!
+//! # Libraries
+//!
+//! `protox-parse` and `prost-reflect` compile .proto source, and `regex-lite` matches patterns in
+//! linear time. Avro and JSON Schema are our own code, because the budgets must be counted inside
+//! the walk, and because `apache-avro` and `jsonschema` would bring large dependency trees into
+//! every build. The JSON parser is ours because schemas nest deeper than the 128 levels of
+//! `serde_json`, and because it borrows a record's strings instead of copying them.
+
+mod avro;
+mod comparison;
+mod diff;
+mod error;
+mod json;
+mod json_schema;
+mod limits;
+mod protobuf;
+mod reader;
+mod schema;
+
+pub use comparison::Incompatibility;
+pub use diff::{DiffLine, diff};
+pub use error::{InvalidPayload, InvalidSchema};
+pub use limits::DEPTH_MAX;
+pub use schema::{Dependency, Schema};

@@ -1,0 +1,39 @@
+//! The limits that bound the time, memory and stack that a schema or a payload can take.
+
+/// How deeply the types of a schema, or the values of a payload, may nest.
+pub const DEPTH_MAX: usize = 64;
+
+/// How deeply .proto source may nest. `protoc` has the same limit.
+pub(crate) const PROTO_DEPTH_MAX: usize = 32;
+
+/// How many declarations a .proto file may have. The compiler checks some of them pairwise.
+pub(crate) const PROTO_DECLARATIONS_MAX: usize = 32_768;
+
+/// How deeply a compatibility check or a JSON Schema validation may recurse, through references.
+pub(crate) const RECURSION_MAX: usize = 6 * DEPTH_MAX;
+
+/// The longest full name or `$id`, in bytes. Every name in a scope repeats the scope's name.
+pub(crate) const NAME_BYTES_MAX: usize = 512;
+
+/// How many dependencies a schema may have.
+pub(crate) const DEPENDENCIES_MAX: usize = 1000;
+
+/// The total size of a schema's dependencies, in bytes.
+pub(crate) const DEPENDENCY_BYTES_MAX: usize = 8 << 20;
+
+/// The total size of a schema's compiled regular expressions, in bytes.
+pub(crate) const PATTERN_BYTES_MAX: usize = 16 << 20;
+
+/// How many steps a compatibility check may take in each direction.
+pub(crate) const COMPARISON_STEPS_MAX: usize = 2_000_000;
+
+/// How many incompatibilities a check reports.
+pub(crate) const INCOMPATIBILITIES_MAX: usize = 20;
+
+/// The largest decoded payload, in bytes. A one-byte value can decode to a long name.
+pub(crate) const DECODED_BYTES_MAX: usize = 64 << 20;
+
+/// How many steps the validation of a payload may take, for a schema with `parts` types or fields.
+pub(crate) fn payload_steps(payload: &[u8], parts: usize) -> usize {
+    payload.len().saturating_mul(128).saturating_add(4096 + 16 * parts)
+}
