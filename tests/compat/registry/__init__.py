@@ -1,0 +1,1 @@
+"""The schema registry, tested with confluent-kafka's client and serializers."""

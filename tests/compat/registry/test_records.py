@@ -1,0 +1,206 @@
+"""Confluent's serializers, `tidelog consume`, and the broker's validation of records."""
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import grpc
+import pytest
+from confluent_kafka import KafkaError
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+from confluent_kafka.serialization import Deserializer, Serializer
+from harness.cli import Cli
+from harness.rdkafka import Rdkafka, raises, unique
+from harness.records import BASE_TIME_MS, Record
+
+from .clients import ID, ITEM, NOTE, avro, fails, json_schema, value_of
+
+pytestmark = pytest.mark.tidelog_only
+
+order_pb = grpc.protos("registry/order.proto")
+
+ORDER = {"id": 7, "item": "thé"}
+LINE = {"item": "tea", "price": {"currency": "EUR", "cents": 250}}
+USE_LATEST = {"auto.register.schemas": False, "use.latest.version": True}
+# The magic byte and the schema's ID.
+PREFIX_BYTES = 5
+
+
+@dataclass(frozen=True)
+class Format:
+    serializer: Callable[..., Serializer]
+    deserializer: Callable[[SchemaRegistryClient], Deserializer]
+    order: object
+    # What follows the prefix in a record that does not match the schema.
+    mismatch: bytes
+
+
+FORMATS = {
+    "AVRO": Format(
+        lambda client, conf=None: AvroSerializer(client, avro(ID, ITEM), conf=conf),
+        AvroDeserializer,
+        ORDER,
+        b"\x0e\x02\xff",  # The item is not UTF-8.
+    ),
+    "JSON": Format(
+        lambda client, conf=None: JSONSerializer(
+            json_schema(id="integer", item="string").schema_str, client, conf=conf
+        ),
+        lambda client: JSONDeserializer(None, schema_registry_client=client),
+        ORDER,
+        b'{"id": 7, "item": 8}',
+    ),
+    "PROTOBUF": Format(
+        lambda client, conf=None: ProtobufSerializer(order_pb.Order, client, conf),
+        lambda client: ProtobufDeserializer(order_pb.Order, schema_registry_client=client),
+        order_pb.Order(**ORDER),
+        b"\x00\x08\x07\x12\x01\xff",  # The item is not UTF-8.
+    ),
+}
+each_format = pytest.mark.parametrize("form", FORMATS.values(), ids=list(FORMATS))
+
+
+def produce(rdkafka: Rdkafka, topic: str, *values: bytes | None) -> list[int]:
+    """Returns the offsets."""
+    records = [Record(0, BASE_TIME_MS, None, value) for value in values]
+    # Without idempotence, the producer does not wait half a second for its ID.
+    return [message.offset() for message in rdkafka.produce(topic, records, acks="all")]
+
+
+def round_trip(rdkafka: Rdkafka, topic: str, *values: bytes) -> list[bytes | None]:
+    produce(rdkafka, topic, *values)
+    return [record.value for record in rdkafka.consume(topic, len(values))]
+
+
+def printed(cli: Cli, topic: str) -> list[object]:
+    return [json.loads(line) for line in cli.run("consume", topic, "--until", "end").splitlines()]
+
+
+def serialize(registry: SchemaRegistryClient, topic: str, form: Format) -> bytes:
+    return form.serializer(registry)(form.order, value_of(topic))
+
+
+@each_format
+def test_a_consumer_reads_what_a_producer_serialized(
+    rdkafka: Rdkafka,
+    registry: SchemaRegistryClient,
+    reader: SchemaRegistryClient,
+    topic: str,
+    form: Format,
+) -> None:
+    (value,) = round_trip(rdkafka, topic, serialize(registry, topic, form))
+    assert form.deserializer(reader)(value, value_of(topic)) == form.order
+    assert reader.get_versions(f"{topic}-value") == [1]
+
+
+def test_a_reader_schema_reads_older_and_newer_records(
+    rdkafka: Rdkafka, registry: SchemaRegistryClient, reader: SchemaRegistryClient, topic: str
+) -> None:
+    old, new, context = avro(ID, ITEM), avro(ID, ITEM, NOTE), value_of(topic)
+    noted = {**ORDER, "note": "gift"}
+    first = AvroSerializer(registry, old)(ORDER, context)
+    values = round_trip(rdkafka, topic, first, AvroSerializer(registry, new)(noted, context))
+    assert [AvroDeserializer(reader, old)(it, context) for it in values] == [ORDER, ORDER]
+    with_default = {**ORDER, "note": "none"}
+    assert [AvroDeserializer(reader, new)(it, context) for it in values] == [with_default, noted]
+
+
+def test_a_protobuf_import_becomes_a_reference(
+    rdkafka: Rdkafka, registry: SchemaRegistryClient, reader: SchemaRegistryClient, topic: str
+) -> None:
+    invoice = order_pb.Invoice(lines=[LINE], due={"seconds": 86_400})
+    sent = ProtobufSerializer(order_pb.Invoice, registry)(invoice, value_of(topic))
+    (value,) = round_trip(rdkafka, topic, sent)
+    deserialize = ProtobufDeserializer(order_pb.Invoice, schema_registry_client=reader)
+    assert deserialize(value, value_of(topic)) == invoice
+
+    latest = reader.get_latest_version(f"{topic}-value")
+    assert [it.subject for it in latest.schema.references] == ["registry/money.proto"]
+    assert 'import "registry/money.proto";' in latest.schema.schema_str
+    assert latest.schema_id in reader.get_referenced_by("registry/money.proto", 1)
+    with fails(42206):
+        registry.delete_subject("registry/money.proto")
+
+
+def test_message_indexes_select_a_nested_message(
+    rdkafka: Rdkafka, registry: SchemaRegistryClient, reader: SchemaRegistryClient, cli: Cli
+) -> None:
+    topic = rdkafka.create_topic(config={"value.schema.validation": "full"})
+    line = order_pb.Invoice.Line(**LINE)
+    sent = ProtobufSerializer(order_pb.Invoice.Line, registry)(line, value_of(topic))
+    # The length 2 and the path [1, 1], as zigzag varints.
+    assert sent[PREFIX_BYTES:].startswith(b"\x04\x02\x02")
+    (value,) = round_trip(rdkafka, topic, sent)
+    deserialize = ProtobufDeserializer(order_pb.Invoice.Line, schema_registry_client=reader)
+    assert deserialize(value, value_of(topic)) == line
+    assert printed(cli, topic) == [LINE]
+
+
+@each_format
+def test_use_latest_version_needs_a_registered_schema(
+    registry: SchemaRegistryClient, reader: SchemaRegistryClient, form: Format
+) -> None:
+    topic = unique("topic")
+    serialize_latest = form.serializer(reader, USE_LATEST)
+    with fails(40401):
+        serialize_latest(form.order, value_of(topic))
+    expected = serialize(registry, topic, form)
+    assert serialize_latest(form.order, value_of(topic)) == expected
+
+
+def test_use_latest_version_writes_with_the_newest_schema(
+    rdkafka: Rdkafka, registry: SchemaRegistryClient, reader: SchemaRegistryClient, topic: str
+) -> None:
+    for schema in (avro(ID, ITEM), avro(ID, ITEM, NOTE)):
+        registry.register_schema(f"{topic}-value", schema)
+    sent = FORMATS["AVRO"].serializer(registry, USE_LATEST)(ORDER, value_of(topic))
+    (value,) = round_trip(rdkafka, topic, sent)
+    assert AvroDeserializer(reader)(value, value_of(topic)) == {**ORDER, "note": "none"}
+    assert reader.get_versions(f"{topic}-value") == [1, 2]
+
+
+def test_the_command_line_prints_each_format_as_json(
+    rdkafka: Rdkafka, registry: SchemaRegistryClient, cli: Cli, topic: str
+) -> None:
+    registry.set_compatibility(f"{topic}-value", "NONE")
+    values = [serialize(registry, topic, form) for form in FORMATS.values()]
+    produce(rdkafka, topic, *values, b'"no schema"')
+    assert printed(cli, topic) == [ORDER, ORDER, ORDER, "no schema"]
+    # `produce --json` must be able to restore the records.
+    assert [record.value for record in cli.consume(topic)] == [*values, b'"no schema"']
+
+
+@pytest.mark.parametrize("validation", ["id", "full"])
+def test_validation_needs_an_id_from_the_subject_of_the_topic(
+    rdkafka: Rdkafka, registry: SchemaRegistryClient, validation: str
+) -> None:
+    topic = rdkafka.create_topic(config={"value.schema.validation": validation})
+    good = serialize(registry, topic, FORMATS["AVRO"])
+    of_other_topic = serialize(registry, unique("topic"), FORMATS["JSON"])
+    unknown = b"\x00\x7f\xff\xff\xff" + good[PREFIX_BYTES:]
+    for bad in (b"no schema", of_other_topic, unknown):
+        with raises(KafkaError.INVALID_RECORD):
+            produce(rdkafka, topic, bad)
+    assert produce(rdkafka, topic, good, None) == [0, 1]
+
+
+def test_id_validation_ignores_the_payload(
+    rdkafka: Rdkafka, registry: SchemaRegistryClient
+) -> None:
+    topic, form = rdkafka.create_topic(config={"value.schema.validation": "id"}), FORMATS["AVRO"]
+    prefix = serialize(registry, topic, form)[:PREFIX_BYTES]
+    assert produce(rdkafka, topic, prefix + form.mismatch) == [0]
+
+
+@each_format
+def test_full_validation_refuses_a_payload_that_does_not_match(
+    rdkafka: Rdkafka, registry: SchemaRegistryClient, form: Format
+) -> None:
+    topic = rdkafka.create_topic(config={"value.schema.validation": "full"})
+    good = serialize(registry, topic, form)
+    with raises(KafkaError.INVALID_RECORD):
+        produce(rdkafka, topic, good[:PREFIX_BYTES] + form.mismatch)
+    assert produce(rdkafka, topic, good) == [0]
