@@ -96,6 +96,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::ConcurrentTransactions
         | ErrorCode::UnstableOffsetCommit
         | ErrorCode::StorageError => Code::Unavailable,
+        ErrorCode::ConditionFailed => Code::Aborted,
         ErrorCode::RequestTimedOut => Code::DeadlineExceeded,
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
@@ -117,6 +118,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::UnsupportedAssignor
         | ErrorCode::InvalidRequest
         | ErrorCode::InvalidRecord
+        | ErrorCode::InvalidSchema
         | ErrorCode::UnacceptableCredential
         | ErrorCode::CorruptMessage
         | ErrorCode::MessageTooLarge => Code::InvalidArgument,
@@ -131,6 +133,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::NonEmptyGroup
         | ErrorCode::QueueFull
         | ErrorCode::QueueLocked
+        | ErrorCode::IncompatibleSchema
         | ErrorCode::FencedInstanceId
         | ErrorCode::UnreleasedInstanceId
         | ErrorCode::FencedMemberEpoch

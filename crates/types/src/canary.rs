@@ -97,11 +97,17 @@ pub enum Canary {
     KeyOrderIgnored,
     /// A queue finishes a rejected record without writing its dead letter.
     DeadLetterDropped,
+    /// The conditions of an append ignore the earlier appends that share its batch.
+    ConditionIgnoresBatch,
+    /// A read by key does not wait for the index to catch up with the log.
+    KeyReadSkipsIndexing,
+    /// A retried append is not recognized by its id.
+    AppendIdIgnored,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 44] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -143,6 +149,9 @@ impl Canary {
         Self::StaleLeaseAccepted,
         Self::KeyOrderIgnored,
         Self::DeadLetterDropped,
+        Self::ConditionIgnoresBatch,
+        Self::KeyReadSkipsIndexing,
+        Self::AppendIdIgnored,
     ];
 
     /// Finds a bug by name, ignoring case.

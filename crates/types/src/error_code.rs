@@ -185,7 +185,7 @@ error_codes! {
     SecurityDisabled = 54, "SECURITY_DISABLED", Invalid;
     /// The caller has used up one of its quotas.
     QuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", Retry;
-    /// The user, token, queue or exchange does not exist.
+    /// The user, token, queue, exchange, schema or event does not exist.
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND", Invalid;
     /// The user already exists, or the queue exists with other settings.
     DuplicateResource = 92, "DUPLICATE_RESOURCE", Invalid;
@@ -199,6 +199,12 @@ error_codes! {
     QueueFull = 1007, "QUEUE_FULL", Invalid;
     /// Another connection or consumer has exclusive use of the queue.
     QueueLocked = 1008, "QUEUE_LOCKED", Invalid;
+    /// A condition of an append does not hold.
+    ConditionFailed = 1009, "CONDITION_FAILED", Invalid;
+    /// The schema does not parse, or is above a limit.
+    InvalidSchema = 1010, "INVALID_SCHEMA", Invalid;
+    /// The schema breaks the compatibility level of its subject.
+    IncompatibleSchema = 1011, "INCOMPATIBLE_SCHEMA", Invalid;
     /// The request does not fit the state of the producer's transaction.
     InvalidTxnState = 48, "INVALID_TXN_STATE", Invalid;
     /// The transactional id has expired, or belongs to another producer id.

@@ -43,8 +43,15 @@ impl FeatureLevel {
 
     /// Producers may use transactions.
     pub const TRANSACTIONS: Self = Self(11);
+
     /// Topics may have queues, and the metadata holds queues and exchanges.
     pub const QUEUES: Self = Self(12);
+
+    /// Topics may be indexed by key and have versions.
+    pub const KEYS: Self = Self(13);
+
+    /// The metadata holds schemas, and topics may validate their records.
+    pub const SCHEMAS: Self = Self(14);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -74,7 +81,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 12] = [
+pub const FEATURES: [Feature; 14] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -134,6 +141,16 @@ pub const FEATURES: [Feature; 12] = [
         level: FeatureLevel::QUEUES,
         name: "queues",
         allows: "queues, for gRPC, AMQP and SQS clients and for Kafka share groups",
+    },
+    Feature {
+        level: FeatureLevel::KEYS,
+        name: "keys",
+        allows: "conditional appends, and reading by key",
+    },
+    Feature {
+        level: FeatureLevel::SCHEMAS,
+        name: "schemas",
+        allows: "the schema registry, and topics that validate their records",
     },
 ];
 

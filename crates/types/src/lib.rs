@@ -23,8 +23,7 @@
 //!
 //! [`batch`] implements Kafka's record format v2 (KIP-98) byte for byte. A producer encodes a
 //! batch, the leader validates it and assigns its base offset, and the same bytes are then
-//! replicated, stored and served to consumers. Transactions are not supported: transactional and
-//! control batches are rejected on produce. The compression codecs are Cargo features.
+//! replicated, stored and served to consumers. The compression codecs are Cargo features.
 //!
 //! # Errors and upgrades
 //!
@@ -59,17 +58,20 @@ pub mod cpu_shortage;
 mod deprecated;
 mod durability;
 mod error_code;
+pub mod event;
 #[cfg(tidelog_faults)]
 pub mod failpoint;
 mod feature_level;
 mod group_name;
 mod ids;
+pub mod key;
 mod names;
 pub mod partitioner;
 mod positions;
 pub mod queue;
 #[cfg(tidelog_faults)]
 pub mod repeats;
+pub mod schema;
 pub mod sync;
 pub mod transaction;
 pub mod user;

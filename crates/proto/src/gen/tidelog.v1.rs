@@ -101,7 +101,7 @@
 ///   86 GROUP_SUBSCRIBED_TO_TOPIC    FAILED_PRECONDITION a member subscribes to the topic
 ///   87 INVALID_RECORD               INVALID_ARGUMENT    a record breaks the topic's rules
 ///   90 PRODUCER_FENCED              FAILED_PRECONDITION another producer took over the transactional id
-///   91 RESOURCE_NOT_FOUND           NOT_FOUND           no such user or token
+///   91 RESOURCE_NOT_FOUND           NOT_FOUND           no such user, token, queue, schema or event
 ///   92 DUPLICATE_RESOURCE           ALREADY_EXISTS      the user exists
 ///   93 UNACCEPTABLE_CREDENTIAL      INVALID_ARGUMENT    illegal user name or password
 ///   96 FEATURE_UPDATE_FAILED        FAILED_PRECONDITION the feature level cannot be set
@@ -116,6 +116,9 @@
 /// 1005 UNAUTHENTICATED              UNAUTHENTICATED     missing or wrong credentials; see security.proto
 /// 1007 QUEUE_FULL                   FAILED_PRECONDITION the queue is at a limit on its records
 /// 1008 QUEUE_LOCKED                 FAILED_PRECONDITION another client has exclusive use of the queue
+/// 1009 CONDITION_FAILED             ABORTED             a condition of an append does not hold
+/// 1010 INVALID_SCHEMA               INVALID_ARGUMENT    the schema does not parse, or is above a limit
+/// 1011 INCOMPATIBLE_SCHEMA          FAILED_PRECONDITION the schema breaks its subject's compatibility level
 /// ```
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Error {
@@ -793,6 +796,9 @@ pub struct TrimPartitionsRequest {
     /// Timeout. 0 means 10,000. At most 300,000.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
+    /// Allows trimming a topic with key.versions. A key that loses all its records starts again at version 1.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
 }
 /// TrimPartitionsItem trims one partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3531,6 +3537,391 @@ pub mod topic_admin_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.TopicAdminService";
     impl<T> tonic::server::NamedService for TopicAdminServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// RecordPosition names a record.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordPosition {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The offset.
+    #[prost(int64, tag = "3")]
+    pub offset: i64,
+}
+/// TraceEventRequest names an event, and bounds the search.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TraceEventRequest {
+    /// The event's id. Ignored if `position` is present.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The event's record.
+    #[prost(message, optional, tag = "2")]
+    pub position: ::core::option::Option<RecordPosition>,
+    /// How far back to search for an id, and how far around the event for related events. 0 means an hour.
+    #[prost(uint64, tag = "3")]
+    pub within_ms: u64,
+    /// The topics to search, at most 100. Empty means all that the caller may read.
+    #[prost(string, repeated, tag = "4")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When the search stops and returns what it has found. 0 means 10,000. At most 300,000.
+    #[prost(uint32, tag = "5")]
+    pub timeout_ms: u32,
+}
+/// TraceEventResponse is a causal tree, and what was searched.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TraceEventResponse {
+    /// Up to 1,000 events. Each is followed by its effects, oldest first. The tree of the requested event
+    /// comes first, and then other events with its correlation id.
+    #[prost(message, repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<TracedEvent>,
+    /// The number of topics that were searched.
+    #[prost(uint32, tag = "2")]
+    pub topics_searched: u32,
+    /// The number of records that were read.
+    #[prost(uint64, tag = "3")]
+    pub records_searched: u64,
+    /// The start of the searched time.
+    #[prost(int64, tag = "4")]
+    pub from_time_ms: i64,
+    /// The end of the searched time.
+    #[prost(int64, tag = "5")]
+    pub to_time_ms: i64,
+    /// Why the tree may be incomplete: a limit, the timeout, or a partition that could not be read.
+    #[prost(string, repeated, tag = "6")]
+    pub gaps: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// TracedEvent is one event of a tree. Its texts are truncated to 256 bytes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TracedEvent {
+    /// The record.
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<RecordPosition>,
+    /// The number of its causes in the tree.
+    #[prost(uint32, tag = "2")]
+    pub depth: u32,
+    /// The event's id, or empty.
+    #[prost(string, tag = "3")]
+    pub id: ::prost::alloc::string::String,
+    /// The event's type, or empty.
+    #[prost(string, tag = "4")]
+    pub event_type: ::prost::alloc::string::String,
+    /// The record's key, with invalid UTF-8 replaced.
+    #[prost(string, tag = "5")]
+    pub key: ::prost::alloc::string::String,
+    /// The record's timestamp.
+    #[prost(int64, tag = "6")]
+    pub time_ms: i64,
+    /// The time since its cause, by the producers' clocks. Absent at depth 0.
+    #[prost(int64, optional, tag = "7")]
+    pub latency_ms: ::core::option::Option<i64>,
+    /// Whether this is the requested event.
+    #[prost(bool, tag = "8")]
+    pub requested: bool,
+    /// If this is a dead letter of its cause, the error or the reason.
+    #[prost(string, optional, tag = "9")]
+    pub dead_letter: ::core::option::Option<::prost::alloc::string::String>,
+    /// The id or position of a cause that was not found.
+    #[prost(string, optional, tag = "10")]
+    pub missing_cause: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod cause_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// CauseService searches the topics that the caller may read. It needs no index.
+    #[derive(Debug, Clone)]
+    pub struct CauseServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> CauseServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> CauseServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            CauseServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// TraceEvent returns the causal tree that contains an event. It fails with RESOURCE_NOT_FOUND if it
+        /// does not find the event.
+        pub async fn trace_event(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TraceEventRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TraceEventResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.CauseService/TraceEvent",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.CauseService", "TraceEvent"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod cause_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with CauseServiceServer.
+    #[async_trait]
+    pub trait CauseService: std::marker::Send + std::marker::Sync + 'static {
+        /// TraceEvent returns the causal tree that contains an event. It fails with RESOURCE_NOT_FOUND if it
+        /// does not find the event.
+        async fn trace_event(
+            &self,
+            request: tonic::Request<super::TraceEventRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TraceEventResponse>,
+            tonic::Status,
+        >;
+    }
+    /// CauseService searches the topics that the caller may read. It needs no index.
+    #[derive(Debug)]
+    pub struct CauseServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> CauseServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for CauseServiceServer<T>
+    where
+        T: CauseService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.CauseService/TraceEvent" => {
+                    #[allow(non_camel_case_types)]
+                    struct TraceEventSvc<T: CauseService>(pub Arc<T>);
+                    impl<
+                        T: CauseService,
+                    > tonic::server::UnaryService<super::TraceEventRequest>
+                    for TraceEventSvc<T> {
+                        type Response = super::TraceEventResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TraceEventRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CauseService>::trace_event(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TraceEventSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for CauseServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.CauseService";
+    impl<T> tonic::server::NamedService for CauseServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
@@ -6642,6 +7033,1024 @@ pub mod group_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// KeyAppendRequest is an atomic write.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyAppendRequest {
+    /// Name of the topic. Without an index, the request must have an `end_offset` condition.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// 1 to 10,000 records, which together fit into max.message.bytes.
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<KeyAppendRecord>,
+    /// At most 100 conditions. They may name keys that are not written. All keys of the request must
+    /// belong to one partition.
+    #[prost(message, repeated, tag = "3")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+    /// A unique id of at most 512 bytes. A request that repeats the id within the topic's dedup.window.ms
+    /// writes nothing and gets the first result, so a retry is safe. Without an id, a retry after
+    /// `maybe_written` can write twice, or conflict with itself.
+    #[prost(string, tag = "4")]
+    pub id: ::prost::alloc::string::String,
+    /// The partition. Required if no record has a key. In a versioned topic, it must be that of the keys.
+    #[prost(uint32, optional, tag = "5")]
+    pub partition: ::core::option::Option<u32>,
+    /// Timeout. 0 means 10,000. At most 300,000.
+    #[prost(uint32, tag = "6")]
+    pub timeout_ms: u32,
+}
+/// KeyAppendRecord is a record to append.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyAppendRecord {
+    /// The record. The leader sets the timestamp, so `time_ms` must be absent. It also replaces the
+    /// headers tidelog-version and tidelog-id.
+    #[prost(message, optional, tag = "1")]
+    pub record: ::core::option::Option<Record>,
+    /// In a versioned topic, the version to give the record, below 2^63. 0 selects the key's next version.
+    /// Any other number also acts as the condition `version_below`.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+}
+/// Condition is a requirement on the state of the partition before an append.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Condition {
+    /// The key. Ignored for `end_offset`.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// What must hold.
+    #[prost(oneof = "condition::Test", tags = "2, 3, 4, 5")]
+    pub test: ::core::option::Option<condition::Test>,
+}
+/// Nested message and enum types in `Condition`.
+pub mod condition {
+    /// What must hold.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Test {
+        /// The key has this version. 0 means that it was never written. Needs key.versions.
+        #[prost(uint64, tag = "2")]
+        Version(u64),
+        /// The key has a lower version. Needs key.versions.
+        #[prost(uint64, tag = "3")]
+        VersionBelow(u64),
+        /// Whether the key's latest record has a value. Needs key.versions.
+        #[prost(bool, tag = "4")]
+        Exists(bool),
+        /// The next record of the partition gets this offset. Works on any topic.
+        #[prost(int64, tag = "5")]
+        EndOffset(i64),
+    }
+}
+/// KeyAppendResponse is the outcome of an append.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyAppendResponse {
+    /// Whether the records were written.
+    #[prost(oneof = "key_append_response::Result", tags = "1, 2")]
+    pub result: ::core::option::Option<key_append_response::Result>,
+}
+/// Nested message and enum types in `KeyAppendResponse`.
+pub mod key_append_response {
+    /// Whether the records were written.
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Result {
+        /// The records are on disk at a quorum.
+        #[prost(message, tag = "1")]
+        Appended(super::KeysAppended),
+        /// A condition failed, and nothing was written.
+        #[prost(message, tag = "2")]
+        Conflict(super::Conflict),
+    }
+}
+/// KeysAppended describes written records.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeysAppended {
+    /// The partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// Offset of the first record. The others follow it.
+    #[prost(int64, tag = "2")]
+    pub base_offset: i64,
+    /// The version of each record, or 0 in a topic without versions.
+    #[prost(uint64, repeated, tag = "3")]
+    pub versions: ::prost::alloc::vec::Vec<u64>,
+    /// The token of this write.
+    #[prost(string, tag = "4")]
+    pub token: ::prost::alloc::string::String,
+    /// Whether an earlier request with the same id wrote the records.
+    #[prost(bool, tag = "5")]
+    pub duplicate: bool,
+}
+/// Conflict says why an append was refused.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Conflict {
+    /// Has the code CONDITION_FAILED, and describes the failed conditions.
+    #[prost(message, optional, tag = "1")]
+    pub error: ::core::option::Option<Error>,
+    /// Every condition that failed.
+    #[prost(message, repeated, tag = "2")]
+    pub failed: ::prost::alloc::vec::Vec<FailedCondition>,
+}
+/// FailedCondition is a condition, with the state that it was checked against.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailedCondition {
+    /// The condition.
+    #[prost(message, optional, tag = "1")]
+    pub condition: ::core::option::Option<Condition>,
+    /// The key's version.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// Whether the key's latest record has a value.
+    #[prost(bool, tag = "3")]
+    pub exists: bool,
+    /// The partition's end offset.
+    #[prost(int64, tag = "4")]
+    pub end_offset: i64,
+}
+/// Freshness says which writes a read must see. Without it, a read is linearizable: it sees every write
+/// to the partition that was acknowledged before it. A read fails rather than return an older state.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Freshness {
+    /// A token. Without `group`, the read sees at least these writes, and any replica that has them may
+    /// serve it. Partitions that the token does not name are read linearizably.
+    #[prost(string, tag = "1")]
+    pub after: ::prost::alloc::string::String,
+    /// A consumer group that builds the topic from the writes in `after`. The read first waits as
+    /// WaitForGroup does, and is then linearizable.
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+}
+/// KeyRecord is a stored record.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyRecord {
+    /// The partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The offset.
+    #[prost(int64, tag = "2")]
+    pub offset: i64,
+    /// The key's version, from the header tidelog-version, or 0 without that header.
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    /// The record. Without a value it is a tombstone.
+    #[prost(message, optional, tag = "4")]
+    pub record: ::core::option::Option<Record>,
+}
+/// KeyGetRequest names a key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyGetRequest {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// The partition to read, for producers that use another partitioner.
+    #[prost(uint32, optional, tag = "3")]
+    pub partition: ::core::option::Option<u32>,
+    /// Reads all partitions, and returns the record with the highest timestamp.
+    #[prost(bool, tag = "4")]
+    pub all_partitions: bool,
+    /// Which writes the read must see.
+    #[prost(message, optional, tag = "5")]
+    pub freshness: ::core::option::Option<Freshness>,
+    /// Timeout. 0 means 10,000. At most 300,000.
+    #[prost(uint32, tag = "6")]
+    pub timeout_ms: u32,
+}
+/// KeyGetResponse has a key's latest record.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyGetResponse {
+    /// Absent if the topic has no record with the key. It can be a tombstone.
+    #[prost(message, optional, tag = "1")]
+    pub record: ::core::option::Option<KeyRecord>,
+}
+/// KeyHistoryRequest selects records of one key. All bounds are inclusive.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyHistoryRequest {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// The partition to read, for producers that use another partitioner.
+    #[prost(uint32, optional, tag = "3")]
+    pub partition: ::core::option::Option<u32>,
+    /// Returns the newest record first.
+    #[prost(bool, tag = "4")]
+    pub backward: bool,
+    /// The lowest version.
+    #[prost(uint64, tag = "5")]
+    pub min_version: u64,
+    /// The highest version.
+    #[prost(uint64, optional, tag = "6")]
+    pub max_version: ::core::option::Option<u64>,
+    /// The lowest offset.
+    #[prost(int64, tag = "7")]
+    pub min_offset: i64,
+    /// The highest offset.
+    #[prost(int64, optional, tag = "8")]
+    pub max_offset: ::core::option::Option<i64>,
+    /// The earliest timestamp.
+    #[prost(int64, optional, tag = "9")]
+    pub min_time_ms: ::core::option::Option<i64>,
+    /// The latest timestamp.
+    #[prost(int64, optional, tag = "10")]
+    pub max_time_ms: ::core::option::Option<i64>,
+    /// The most records to return. 0 means 500. At most 10,000. A page also ends at about 1 MiB.
+    #[prost(uint32, tag = "11")]
+    pub max_records: u32,
+    /// Which writes the read must see.
+    #[prost(message, optional, tag = "12")]
+    pub freshness: ::core::option::Option<Freshness>,
+    /// Timeout. 0 means 10,000. At most 300,000.
+    #[prost(uint32, tag = "13")]
+    pub timeout_ms: u32,
+}
+/// KeyHistoryResponse is one page of a history.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyHistoryResponse {
+    /// The records, including tombstones. A page can be empty although more records follow.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<KeyRecord>,
+    /// Present if more records may follow. Repeat the request with it as `min_offset`, or as `max_offset`
+    /// for a backward read.
+    #[prost(int64, optional, tag = "2")]
+    pub next_offset: ::core::option::Option<i64>,
+}
+/// KeyScanRequest selects keys by prefix.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyScanRequest {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The start of the keys, at most 480 bytes. Empty selects all keys.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The `cursor` of the previous page, or empty.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub cursor: ::prost::bytes::Bytes,
+    /// The only partition to read. By default, a scan reads all that can hold the prefix.
+    #[prost(uint32, optional, tag = "4")]
+    pub partition: ::core::option::Option<u32>,
+    /// The most keys to return. 0 means 500. At most 10,000. A page also ends at about 1 MiB.
+    #[prost(uint32, tag = "5")]
+    pub max_records: u32,
+    /// Which writes the read must see.
+    #[prost(message, optional, tag = "6")]
+    pub freshness: ::core::option::Option<Freshness>,
+    /// Timeout. 0 means 10,000. At most 300,000.
+    #[prost(uint32, tag = "7")]
+    pub timeout_ms: u32,
+}
+/// KeyScanResponse is one page of a scan. A scan is not a snapshot: each value is at least as recent as
+/// the start of its page's call.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyScanResponse {
+    /// The latest record of each key that has a value. Keys above 512 bytes are sorted by their first 481.
+    /// A page can be empty although more keys follow.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<KeyRecord>,
+    /// Where the next page starts. Empty after the last page.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub cursor: ::prost::bytes::Bytes,
+    /// In a scan of one partition, an offset below which the page reflects every record.
+    #[prost(int64, tag = "3")]
+    pub end_offset: i64,
+    /// In a scan of one partition, an offset from which no record or tombstone has expired.
+    #[prost(int64, tag = "4")]
+    pub complete_from: i64,
+}
+/// KeyWatchRequest selects keys by prefix.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyWatchRequest {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The start of the keys, at most 480 bytes. Empty selects all keys.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The last `token` of an earlier stream, to get only the changes since then. If some of them may have
+    /// expired, the call fails with OFFSET_OUT_OF_RANGE: discard your state and watch without a token.
+    #[prost(string, tag = "3")]
+    pub resume: ::prost::alloc::string::String,
+}
+/// KeyWatchResponse has values or changes. The records of one key arrive in order.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyWatchResponse {
+    /// Values and tombstones.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<KeyRecord>,
+    /// The marker, which is set in one response: the records so far add up to the current values.
+    #[prost(bool, tag = "2")]
+    pub caught_up: bool,
+    /// Resumes the stream after this response. Empty before the marker.
+    #[prost(string, tag = "3")]
+    pub token: ::prost::alloc::string::String,
+}
+/// WaitForGroupRequest names a consumer group and writes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForGroupRequest {
+    /// The consumer group.
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// The token of the writes.
+    #[prost(string, tag = "2")]
+    pub token: ::prost::alloc::string::String,
+    /// Timeout. 0 means 10,000. At most 300,000.
+    #[prost(uint32, tag = "3")]
+    pub timeout_ms: u32,
+}
+/// WaitForGroupResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitForGroupResponse {}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod key_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// KeyService appends and reads by key. Any broker accepts its calls, and hides a failover for up to
+    /// the call's timeout. The cluster must be at feature level 13.
+    ///
+    /// A key's partition is chosen with murmur2, as by Kafka's Java client. Besides the common errors of
+    /// LogService, every call can fail with:
+    /// INVALID_REQUEST       the topic lacks the config that the call needs
+    /// OFFSET_NOT_AVAILABLE  the index is being rebuilt, or waits for an open transaction; retry
+    #[derive(Debug, Clone)]
+    pub struct KeyServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> KeyServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> KeyServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            KeyServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Append writes records to one partition if all conditions hold, and otherwise writes nothing.
+        pub async fn append(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KeyAppendRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KeyAppendResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.KeyService/Append",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.KeyService", "Append"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Get returns the latest record of a key.
+        pub async fn get(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KeyGetRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeyGetResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.KeyService/Get",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tidelog.v1.KeyService", "Get"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// History returns one page of a key's records.
+        pub async fn history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KeyHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KeyHistoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.KeyService/History",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.KeyService", "History"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Scan returns one page of the latest values of the keys with a prefix, sorted by key.
+        pub async fn scan(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KeyScanRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KeyScanResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.KeyService/Scan",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.KeyService", "Scan"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Watch streams the latest values of the keys with a prefix, a marker, and then every change.
+        pub async fn watch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KeyWatchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::KeyWatchResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.KeyService/Watch",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.KeyService", "Watch"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// WaitForGroup returns once a consumer group has committed the writes of a token. It fails with
+        /// REQUEST_TIMED_OUT otherwise. Use it before you read a view that the group keeps elsewhere.
+        pub async fn wait_for_group(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WaitForGroupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForGroupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.KeyService/WaitForGroup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.KeyService", "WaitForGroup"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod key_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with KeyServiceServer.
+    #[async_trait]
+    pub trait KeyService: std::marker::Send + std::marker::Sync + 'static {
+        /// Append writes records to one partition if all conditions hold, and otherwise writes nothing.
+        async fn append(
+            &self,
+            request: tonic::Request<super::KeyAppendRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KeyAppendResponse>,
+            tonic::Status,
+        >;
+        /// Get returns the latest record of a key.
+        async fn get(
+            &self,
+            request: tonic::Request<super::KeyGetRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeyGetResponse>, tonic::Status>;
+        /// History returns one page of a key's records.
+        async fn history(
+            &self,
+            request: tonic::Request<super::KeyHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KeyHistoryResponse>,
+            tonic::Status,
+        >;
+        /// Scan returns one page of the latest values of the keys with a prefix, sorted by key.
+        async fn scan(
+            &self,
+            request: tonic::Request<super::KeyScanRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeyScanResponse>, tonic::Status>;
+        /// Server streaming response type for the Watch method.
+        type WatchStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::KeyWatchResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Watch streams the latest values of the keys with a prefix, a marker, and then every change.
+        async fn watch(
+            &self,
+            request: tonic::Request<super::KeyWatchRequest>,
+        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+        /// WaitForGroup returns once a consumer group has committed the writes of a token. It fails with
+        /// REQUEST_TIMED_OUT otherwise. Use it before you read a view that the group keeps elsewhere.
+        async fn wait_for_group(
+            &self,
+            request: tonic::Request<super::WaitForGroupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WaitForGroupResponse>,
+            tonic::Status,
+        >;
+    }
+    /// KeyService appends and reads by key. Any broker accepts its calls, and hides a failover for up to
+    /// the call's timeout. The cluster must be at feature level 13.
+    ///
+    /// A key's partition is chosen with murmur2, as by Kafka's Java client. Besides the common errors of
+    /// LogService, every call can fail with:
+    /// INVALID_REQUEST       the topic lacks the config that the call needs
+    /// OFFSET_NOT_AVAILABLE  the index is being rebuilt, or waits for an open transaction; retry
+    #[derive(Debug)]
+    pub struct KeyServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> KeyServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for KeyServiceServer<T>
+    where
+        T: KeyService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.KeyService/Append" => {
+                    #[allow(non_camel_case_types)]
+                    struct AppendSvc<T: KeyService>(pub Arc<T>);
+                    impl<
+                        T: KeyService,
+                    > tonic::server::UnaryService<super::KeyAppendRequest>
+                    for AppendSvc<T> {
+                        type Response = super::KeyAppendResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KeyAppendRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::append(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AppendSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.KeyService/Get" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSvc<T: KeyService>(pub Arc<T>);
+                    impl<T: KeyService> tonic::server::UnaryService<super::KeyGetRequest>
+                    for GetSvc<T> {
+                        type Response = super::KeyGetResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KeyGetRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::get(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.KeyService/History" => {
+                    #[allow(non_camel_case_types)]
+                    struct HistorySvc<T: KeyService>(pub Arc<T>);
+                    impl<
+                        T: KeyService,
+                    > tonic::server::UnaryService<super::KeyHistoryRequest>
+                    for HistorySvc<T> {
+                        type Response = super::KeyHistoryResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KeyHistoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.KeyService/Scan" => {
+                    #[allow(non_camel_case_types)]
+                    struct ScanSvc<T: KeyService>(pub Arc<T>);
+                    impl<
+                        T: KeyService,
+                    > tonic::server::UnaryService<super::KeyScanRequest> for ScanSvc<T> {
+                        type Response = super::KeyScanResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KeyScanRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::scan(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ScanSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.KeyService/Watch" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchSvc<T: KeyService>(pub Arc<T>);
+                    impl<
+                        T: KeyService,
+                    > tonic::server::ServerStreamingService<super::KeyWatchRequest>
+                    for WatchSvc<T> {
+                        type Response = super::KeyWatchResponse;
+                        type ResponseStream = T::WatchStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KeyWatchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::watch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.KeyService/WaitForGroup" => {
+                    #[allow(non_camel_case_types)]
+                    struct WaitForGroupSvc<T: KeyService>(pub Arc<T>);
+                    impl<
+                        T: KeyService,
+                    > tonic::server::UnaryService<super::WaitForGroupRequest>
+                    for WaitForGroupSvc<T> {
+                        type Response = super::WaitForGroupResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WaitForGroupRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as KeyService>::wait_for_group(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WaitForGroupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for KeyServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.KeyService";
+    impl<T> tonic::server::NamedService for KeyServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// DescribeClusterRequest asks for the brokers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeClusterRequest {}
@@ -8830,6 +10239,784 @@ pub mod queue_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.QueueService";
     impl<T> tonic::server::NamedService for QueueServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Schema is a schema's source.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Schema {
+    /// AVRO, JSON or PROTOBUF. Empty means AVRO.
+    #[prost(string, tag = "1")]
+    pub format: ::prost::alloc::string::String,
+    /// The text, at most 1 MiB.
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    /// The schemas that the text refers to.
+    #[prost(message, repeated, tag = "3")]
+    pub references: ::prost::alloc::vec::Vec<SchemaReference>,
+}
+/// SchemaReference names a schema that another one uses.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SchemaReference {
+    /// The Avro type's full name, the URL in JSON Schema's $ref, or the path in Protobuf's import.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The subject that has the schema.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// The version in that subject.
+    #[prost(uint32, tag = "3")]
+    pub version: u32,
+}
+/// RegisterSchemaRequest is a new version of a subject.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RegisterSchemaRequest {
+    /// 1 to 255 bytes.
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    /// The schema.
+    #[prost(message, optional, tag = "2")]
+    pub schema: ::core::option::Option<Schema>,
+    /// Only checks the schema.
+    #[prost(bool, tag = "3")]
+    pub validate_only: bool,
+}
+/// RegisterSchemaResponse names the version.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RegisterSchemaResponse {
+    /// The schema's id. 0 if `validate_only` is set and the version would be new.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The version, or 0 in the same case.
+    #[prost(uint32, tag = "2")]
+    pub version: u32,
+}
+/// GetSchemaRequest names a schema.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetSchemaRequest {
+    /// The id. If it is 0, `subject` and `version` name the schema.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The subject.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// The version. 0 means the latest.
+    #[prost(uint32, tag = "3")]
+    pub version: u32,
+}
+/// GetSchemaResponse is a schema, with everything that is needed to parse it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetSchemaResponse {
+    /// The id.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The version, or 0 in a request by id.
+    #[prost(uint32, tag = "2")]
+    pub version: u32,
+    /// The schema.
+    #[prost(message, optional, tag = "3")]
+    pub schema: ::core::option::Option<Schema>,
+    /// The schemas that it refers to, directly or not. Each follows those that it needs.
+    #[prost(message, repeated, tag = "4")]
+    pub dependencies: ::prost::alloc::vec::Vec<SchemaDependency>,
+}
+/// SchemaDependency is the text of a reference.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SchemaDependency {
+    /// The reference's name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The text.
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+}
+/// ListSubjectsRequest selects a page of subjects.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListSubjectsRequest {
+    /// The last subject of the previous page.
+    #[prost(string, tag = "1")]
+    pub after: ::prost::alloc::string::String,
+}
+/// ListSubjectsResponse has up to 1,000 subjects, sorted by name. The page after the last is empty.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListSubjectsResponse {
+    /// The subjects that have a version which is not deleted.
+    #[prost(message, repeated, tag = "1")]
+    pub subjects: ::prost::alloc::vec::Vec<SubjectSummary>,
+}
+/// SubjectSummary describes a subject.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubjectSummary {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The versions that are not deleted, in ascending order.
+    #[prost(uint32, repeated, tag = "2")]
+    pub versions: ::prost::alloc::vec::Vec<u32>,
+    /// The id of the latest version.
+    #[prost(uint32, tag = "3")]
+    pub id: u32,
+    /// The format of the latest version.
+    #[prost(string, tag = "4")]
+    pub format: ::prost::alloc::string::String,
+    /// The effective compatibility level.
+    #[prost(string, tag = "5")]
+    pub compatibility: ::prost::alloc::string::String,
+}
+/// DeleteSubjectRequest names versions to delete.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteSubjectRequest {
+    /// The subject.
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    /// The version. 0 means all.
+    #[prost(uint32, tag = "2")]
+    pub version: u32,
+    /// After an ordinary deletion, consumers can still get the schema by id. A permanent one removes
+    /// versions that are already deleted, and their records can no longer be decoded.
+    #[prost(bool, tag = "3")]
+    pub permanent: bool,
+}
+/// DeleteSubjectResponse lists the deleted versions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteSubjectResponse {
+    /// The versions.
+    #[prost(uint32, repeated, tag = "1")]
+    pub versions: ::prost::alloc::vec::Vec<u32>,
+}
+/// ConfigureSubjectRequest changes the settings that are present. An empty text removes the setting.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureSubjectRequest {
+    /// The subject, or empty for the defaults of all subjects.
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    /// NONE, BACKWARD, FORWARD, FULL, or one of the last three followed by \_TRANSITIVE.
+    #[prost(string, optional, tag = "2")]
+    pub compatibility: ::core::option::Option<::prost::alloc::string::String>,
+    /// READWRITE, READONLY or IMPORT.
+    #[prost(string, optional, tag = "3")]
+    pub mode: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// ConfigureSubjectResponse has the effective settings.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureSubjectResponse {
+    /// The compatibility level.
+    #[prost(string, tag = "1")]
+    pub compatibility: ::prost::alloc::string::String,
+    /// The mode.
+    #[prost(string, tag = "2")]
+    pub mode: ::prost::alloc::string::String,
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod schema_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// SchemaService manages schemas. Any broker accepts its calls. Changes need feature level 14.
+    ///
+    /// Every call can fail with RESOURCE_NOT_FOUND if the subject, version or schema does not exist.
+    #[derive(Debug, Clone)]
+    pub struct SchemaServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> SchemaServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> SchemaServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            SchemaServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// RegisterSchema adds a version to a subject, unless the subject has an equivalent schema. It fails
+        /// with INVALID_SCHEMA or INCOMPATIBLE_SCHEMA. A retry is safe.
+        pub async fn register_schema(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RegisterSchemaRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RegisterSchemaResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SchemaService/RegisterSchema",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SchemaService", "RegisterSchema"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// GetSchema returns a schema by id, or by subject and version.
+        pub async fn get_schema(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetSchemaRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetSchemaResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SchemaService/GetSchema",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SchemaService", "GetSchema"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ListSubjects lists one page of the subjects that the caller may describe.
+        pub async fn list_subjects(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListSubjectsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSubjectsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SchemaService/ListSubjects",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SchemaService", "ListSubjects"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// DeleteSubject deletes one version of a subject, or all of them.
+        pub async fn delete_subject(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteSubjectRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteSubjectResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SchemaService/DeleteSubject",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SchemaService", "DeleteSubject"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ConfigureSubject reads or changes the compatibility level and the mode.
+        pub async fn configure_subject(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfigureSubjectRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigureSubjectResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.SchemaService/ConfigureSubject",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.SchemaService", "ConfigureSubject"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod schema_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with SchemaServiceServer.
+    #[async_trait]
+    pub trait SchemaService: std::marker::Send + std::marker::Sync + 'static {
+        /// RegisterSchema adds a version to a subject, unless the subject has an equivalent schema. It fails
+        /// with INVALID_SCHEMA or INCOMPATIBLE_SCHEMA. A retry is safe.
+        async fn register_schema(
+            &self,
+            request: tonic::Request<super::RegisterSchemaRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RegisterSchemaResponse>,
+            tonic::Status,
+        >;
+        /// GetSchema returns a schema by id, or by subject and version.
+        async fn get_schema(
+            &self,
+            request: tonic::Request<super::GetSchemaRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetSchemaResponse>,
+            tonic::Status,
+        >;
+        /// ListSubjects lists one page of the subjects that the caller may describe.
+        async fn list_subjects(
+            &self,
+            request: tonic::Request<super::ListSubjectsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListSubjectsResponse>,
+            tonic::Status,
+        >;
+        /// DeleteSubject deletes one version of a subject, or all of them.
+        async fn delete_subject(
+            &self,
+            request: tonic::Request<super::DeleteSubjectRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteSubjectResponse>,
+            tonic::Status,
+        >;
+        /// ConfigureSubject reads or changes the compatibility level and the mode.
+        async fn configure_subject(
+            &self,
+            request: tonic::Request<super::ConfigureSubjectRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigureSubjectResponse>,
+            tonic::Status,
+        >;
+    }
+    /// SchemaService manages schemas. Any broker accepts its calls. Changes need feature level 14.
+    ///
+    /// Every call can fail with RESOURCE_NOT_FOUND if the subject, version or schema does not exist.
+    #[derive(Debug)]
+    pub struct SchemaServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> SchemaServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for SchemaServiceServer<T>
+    where
+        T: SchemaService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.SchemaService/RegisterSchema" => {
+                    #[allow(non_camel_case_types)]
+                    struct RegisterSchemaSvc<T: SchemaService>(pub Arc<T>);
+                    impl<
+                        T: SchemaService,
+                    > tonic::server::UnaryService<super::RegisterSchemaRequest>
+                    for RegisterSchemaSvc<T> {
+                        type Response = super::RegisterSchemaResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RegisterSchemaRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SchemaService>::register_schema(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RegisterSchemaSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SchemaService/GetSchema" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetSchemaSvc<T: SchemaService>(pub Arc<T>);
+                    impl<
+                        T: SchemaService,
+                    > tonic::server::UnaryService<super::GetSchemaRequest>
+                    for GetSchemaSvc<T> {
+                        type Response = super::GetSchemaResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetSchemaRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SchemaService>::get_schema(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetSchemaSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SchemaService/ListSubjects" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSubjectsSvc<T: SchemaService>(pub Arc<T>);
+                    impl<
+                        T: SchemaService,
+                    > tonic::server::UnaryService<super::ListSubjectsRequest>
+                    for ListSubjectsSvc<T> {
+                        type Response = super::ListSubjectsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListSubjectsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SchemaService>::list_subjects(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSubjectsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SchemaService/DeleteSubject" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteSubjectSvc<T: SchemaService>(pub Arc<T>);
+                    impl<
+                        T: SchemaService,
+                    > tonic::server::UnaryService<super::DeleteSubjectRequest>
+                    for DeleteSubjectSvc<T> {
+                        type Response = super::DeleteSubjectResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteSubjectRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SchemaService>::delete_subject(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteSubjectSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.SchemaService/ConfigureSubject" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfigureSubjectSvc<T: SchemaService>(pub Arc<T>);
+                    impl<
+                        T: SchemaService,
+                    > tonic::server::UnaryService<super::ConfigureSubjectRequest>
+                    for ConfigureSubjectSvc<T> {
+                        type Response = super::ConfigureSubjectResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfigureSubjectRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SchemaService>::configure_subject(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfigureSubjectSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for SchemaServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.SchemaService";
+    impl<T> tonic::server::NamedService for SchemaServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::layout::{self, HEADER_BYTES, Head, STAMP_BYTES};
-use super::{BatchKind, marker};
+use super::{BatchKind, Codec, Info, marker};
 use crate::{Offset, ProducerId};
 
 /// A validated batch, together with the base offset and leader epoch that the log gave it.
@@ -68,6 +68,18 @@ impl SharedBatch {
     #[must_use]
     pub fn producer_id(&self) -> ProducerId {
         ProducerId(layout::i64_at(self.head(), layout::PRODUCER_ID))
+    }
+
+    /// Whether reading the records takes decompression. A malformed header counts as compressed.
+    #[must_use]
+    pub fn is_compressed(&self) -> bool {
+        !Info::read(&self.bytes).is_ok_and(|info| info.codec == Codec::None)
+    }
+
+    /// The CRC in the batch's header.
+    #[must_use]
+    pub fn crc(&self) -> u32 {
+        layout::u32_at(self.head(), layout::CRC)
     }
 
     /// The part that the batch plays in a transaction.
