@@ -131,6 +131,21 @@ impl Partition {
         self.enqueue_as(AppendKind::Plain, batch, info, Box::new(reservation))
     }
 
+    /// Like [`Partition::enqueue`], but the batch is rejected with `CONDITION_FAILED` unless it would
+    /// start at `base_offset`.
+    ///
+    /// # Errors
+    /// As for [`Partition::enqueue`].
+    pub fn enqueue_at(
+        &self,
+        base_offset: Offset,
+        batch: Bytes,
+        info: Info,
+        reservation: impl fmt::Debug + Send + 'static,
+    ) -> Result<PendingAppend, ProposeError> {
+        self.enqueue_as(AppendKind::At(base_offset), batch, info, Box::new(reservation))
+    }
+
     fn enqueue_as(
         &self,
         kind: AppendKind,

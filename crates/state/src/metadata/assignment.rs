@@ -52,6 +52,7 @@ impl Machine {
             );
             return Err(Rejection::new(ErrorCode::InvalidPartitions, message));
         }
+        super::topics::check_growable(topic)?;
         Self::check_partition_count(total)?;
         self.check_cluster_limit(added)?;
         let factor = topic.partitions.first().map_or(0, |partition| partition.replicas.len());

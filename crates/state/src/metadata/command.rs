@@ -5,7 +5,7 @@
 
 use tidelog_types::{BrokerId, FeatureLevel, LogPosition, NodeId, RaftGroupId, Term, TopicId};
 
-use super::{BrokerSpec, ClusterId, QueueChange, SecurityChange};
+use super::{BrokerSpec, ClusterId, QueueChange, SchemaChange, SecurityChange};
 
 /// A command to the metadata Raft group. Every command is safe to propose again if its response was
 /// lost.
@@ -160,6 +160,11 @@ pub enum Command {
     ChangeQueues {
         /// The change.
         change: QueueChange,
+    },
+    /// Changes the schema registry. Needs [`FeatureLevel::SCHEMAS`].
+    ChangeSchemas {
+        /// The change.
+        change: SchemaChange,
     },
 }
 

@@ -11,6 +11,7 @@
 //!   18 join broker      19 create assigned (target 0: new topic, 1: existing topic)
 //!   20 change security (see `security/encoding.rs`)
 //!   21 change queues (see `queues/encoding.rs`)
+//!   22 change schemas (see `schemas/encoding.rs`)
 //! ```
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
@@ -22,7 +23,7 @@ use tidelog_types::{
 use super::security::{read_change, write_change};
 use super::{
     Address, AssignmentTarget, BrokerSpec, ClusterId, Command, ConfigChange, ConfigScope,
-    LeaderReport, MembersReport, PartitionMove, QueueChange, Software,
+    LeaderReport, MembersReport, PartitionMove, QueueChange, SchemaChange, Software,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
@@ -146,6 +147,7 @@ fn write_command(writer: &mut Writer, command: &Command) {
         }
         Command::ChangeSecurity { changes } => writer.tag(20).list(changes.iter(), write_change),
         Command::ChangeQueues { change } => change.write(writer.tag(21)),
+        Command::ChangeSchemas { change } => change.write(writer.tag(22)),
     }
 }
 
@@ -218,6 +220,7 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
         },
         20 => Command::ChangeSecurity { changes: reader.list(read_change)? },
         21 => Command::ChangeQueues { change: QueueChange::read(reader)? },
+        22 => Command::ChangeSchemas { change: SchemaChange::read(reader)? },
         _ => return Err(reader.malformed()),
     })
 }

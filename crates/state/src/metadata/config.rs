@@ -49,11 +49,17 @@ pub struct ScopedConfig {
     pub topic: Option<String>,
     /// The cluster-wide default.
     pub cluster: Option<String>,
+    /// The value that another config of the topic implies. It overrides both defaults.
+    implied: Option<&'static str>,
 }
 
 impl ScopedConfig {
     pub(super) fn all(cluster: &ConfigOverrides, topic: &ConfigOverrides) -> Vec<Self> {
-        let scoped = |spec| Self { spec, topic: topic.text(spec), cluster: cluster.text(spec) };
+        let scoped = |spec: &'static ConfigSpec| {
+            let implied = topic.implied(spec.name());
+            let cluster = cluster.text(spec).filter(|_| implied.is_none());
+            Self { spec, topic: topic.text(spec), cluster, implied }
+        };
         ConfigSpec::all().iter().map(scoped).collect()
     }
 
@@ -61,7 +67,8 @@ impl ScopedConfig {
     #[must_use]
     pub fn value(&self) -> String {
         let set = self.topic.as_ref().or(self.cluster.as_ref());
-        set.cloned().unwrap_or_else(|| self.spec.default_value())
+        let set = set.map(String::as_str).or(self.implied);
+        set.map_or_else(|| self.spec.default_value(), str::to_owned)
     }
 
     /// Where the effective value was set.
@@ -168,7 +175,7 @@ impl TopicConfig {
         let batch_bytes_max = number(ConfigKey::MaxMessageBytes).expect(bounded);
         let batch_bytes_max = batch_bytes_max.min(BATCH_BYTES_MAX as u64);
         let segment_bytes = number(ConfigKey::SegmentBytes).expect(bounded);
-        let compaction = CompactionPolicy {
+        let mut compaction = CompactionPolicy {
             dirty_permille_min: number(ConfigKey::MinCleanableDirtyRatio)
                 .and_then(|permille| u16::try_from(permille).ok())
                 .expect("at most 1000"),
@@ -176,6 +183,14 @@ impl TopicConfig {
             lag_max: millis(ConfigKey::MaxCompactionLagMs).filter(|lag| *lag < NO_LAG_MAX),
             delete_retention: millis(ConfigKey::DeleteRetentionMs).expect(bounded),
         };
+        // A key's last record holds its version, even if it is a tombstone. And a new replica must
+        // find the ids of recent appends in the log.
+        let keys = topic.key_config().filter(|keys| keys.is_versioned);
+        if let Some(keys) = keys {
+            compaction.delete_retention = Duration::MAX;
+            compaction.lag_min = compaction.lag_min.max(keys.dedup_window);
+        }
+        let deletes = deletes && keys.is_none();
         Self {
             retention: millis(ConfigKey::RetentionMs).filter(|_| deletes),
             retention_bytes: number(ConfigKey::RetentionBytes).filter(|_| deletes),

@@ -69,7 +69,19 @@ impl ConfigOverrides {
 
     /// The value of a numeric config that has no [`ConfigKey`], if it is set in this scope.
     pub(super) fn further_number(&self, name: &str) -> Option<i64> {
-        self.further.get(name)?.parse().ok()
+        self.further_text(name)?.parse().ok()
+    }
+
+    /// The value of a config that has no [`ConfigKey`], if it is set in this scope.
+    pub(super) fn further_text(&self, name: &str) -> Option<&str> {
+        self.further.get(name).map(String::as_str)
+    }
+
+    /// The first config for keys or schemas that is set in this scope.
+    pub(super) fn first_event_config(&self) -> Option<&'static str> {
+        let is_for_events =
+            |name: &&str| ConfigSpec::find(name).is_some_and(|it| it.since.is_some());
+        self.further.keys().copied().find(is_for_events)
     }
 
     /// The names and values of all configs set in this scope.

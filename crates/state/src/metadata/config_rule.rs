@@ -23,6 +23,8 @@ pub(super) enum Rule {
     Version { default: &'static str },
     /// `*`, or a list of `partition:broker` pairs. The default is the empty list.
     Replicas,
+    /// Any short text without control characters. The default is empty.
+    Text { bytes_max: usize },
 }
 
 impl Rule {
@@ -46,7 +48,7 @@ impl Rule {
             Self::Word(words) => ConfigValue::Word(words[0]),
             Self::Flag { default } => ConfigValue::Word(if default { "true" } else { "false" }),
             Self::Version { default } => ConfigValue::Word(default),
-            Self::Replicas => ConfigValue::Word(""),
+            Self::Replicas | Self::Text { .. } => ConfigValue::Word(""),
         }
     }
 
@@ -55,14 +57,14 @@ impl Rule {
             Self::Number { max: i64::MAX, .. } => ConfigType::Long,
             Self::Number { .. } => ConfigType::Int,
             Self::Ratio { .. } => ConfigType::Double,
-            Self::Word(_) | Self::Version { .. } => ConfigType::String,
+            Self::Word(_) | Self::Version { .. } | Self::Text { .. } => ConfigType::String,
             Self::Flag { .. } => ConfigType::Boolean,
             Self::Replicas => ConfigType::List,
         }
     }
 
-    /// Parses a config value. Don't use this for [`Rule::Version`] or [`Rule::Replicas`], whose
-    /// values `ConfigValue` cannot represent. Validate those with [`Rule::canonical`].
+    /// Parses a config value. Don't use this for a version, a list of replicas or a text, which
+    /// `ConfigValue` cannot represent. Validate those with [`Rule::canonical`].
     pub(super) fn parse(self, text: &str) -> Option<ConfigValue> {
         match self {
             Self::Number { min, max, minus_one, .. } => text
@@ -77,7 +79,7 @@ impl Rule {
                 words.iter().find(|word| **word == text).map(|word| ConfigValue::Word(word))
             }
             Self::Flag { .. } => Self::Word(&["false", "true"]).parse(text),
-            Self::Version { .. } | Self::Replicas => None,
+            Self::Version { .. } | Self::Replicas | Self::Text { .. } => None,
         }
     }
 
@@ -86,6 +88,7 @@ impl Rule {
         let is_valid = match self {
             Self::Version { .. } => is_version(text),
             Self::Replicas => matches!(text, "" | "*") || text.split(',').all(is_replica),
+            Self::Text { bytes_max } => text.len() <= bytes_max && !text.contains(char::is_control),
             _ => return self.parse(text).map(|value| value.to_string()),
         };
         (is_valid && text.len() <= VALUE_BYTES_MAX).then(|| text.to_owned())
@@ -112,6 +115,9 @@ impl Rule {
             ),
             Self::Flag { .. } => "true or false".to_owned(),
             Self::Version { default } => format!("a Kafka version, such as {default}"),
+            Self::Text { bytes_max } => {
+                format!("up to {bytes_max} bytes without control characters")
+            }
             Self::Replicas => {
                 format!("* or a list of partition:broker pairs of up to {VALUE_BYTES_MAX} bytes")
             }

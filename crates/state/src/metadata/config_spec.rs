@@ -1,6 +1,6 @@
 //! The topic configs that are accepted at
-//! [`FeatureLevel::KAFKA`](tidelog_types::FeatureLevel::KAFKA) and above: every key of Kafka 3 and
-//! 4, with the widest range that any of those versions accepts.
+//! [`FeatureLevel::KAFKA`] and above: every key of Kafka 3 and 4, with the widest range that any of
+//! those versions accepts. Tidelog's configs for keys and schemas need their own feature levels.
 //!
 //! Kafka's tools and frameworks set configs that mean nothing to Tidelog, and fail if one is
 //! rejected. So the metadata stores all of them, and [`ConfigSpec::has_effect`] says which ones
@@ -11,8 +11,14 @@
 
 use std::ops::RangeInclusive;
 
+use tidelog_types::FeatureLevel;
+
 use super::ConfigKey;
 use super::config_rule::Rule;
+use super::event_config::{
+    DEDUP_WINDOW_MS, DEDUP_WINDOW_MS_DEFAULT, KEY_INDEX, KEY_PARTITION_DELIMITER,
+    KEY_SCHEMA_VALIDATION, KEY_VERSIONS, RECORD_FORMAT, VALUE_SCHEMA_VALIDATION,
+};
 
 pub(super) const TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
 pub(super) const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
@@ -43,6 +49,8 @@ pub struct ConfigSpec {
     key: Option<ConfigKey>,
     pub(super) rule: Rule,
     has_effect: bool,
+    /// The feature level of a config for keys or schemas. Only a topic can have such a config.
+    pub(super) since: Option<FeatureLevel>,
 }
 
 impl ConfigSpec {
@@ -98,6 +106,7 @@ impl ConfigSpec {
 
 const INT_MAX: i64 = i32::MAX as i64;
 const LONG_MAX: i64 = i64::MAX;
+const VALIDATIONS: &[&str] = &["none", "id", "full"];
 
 static SPECS: &[ConfigSpec] = &[
     // An empty list keeps all records, as in Kafka 4.2.
@@ -110,6 +119,8 @@ static SPECS: &[ConfigSpec] = &[
     )
     .without_effect(),
     stored("compression.zstd.level", Rule::number(3, -131_072..=22, "")),
+    // Clients retry an append for up to 30 s, so the window cannot be much shorter.
+    for_keys(DEDUP_WINDOW_MS, Rule::number(DEDUP_WINDOW_MS_DEFAULT, 60_000..=604_800_000, "ms")),
     unchanged(ConfigKey::DeleteRetentionMs),
     unchanged(ConfigKey::Durability),
     stored("errors.deadletterqueue.group.enable", Rule::Flag { default: false }),
@@ -118,6 +129,10 @@ static SPECS: &[ConfigSpec] = &[
     stored("flush.ms", Rule::number(LONG_MAX, 0..=LONG_MAX, "ms")),
     stored("follower.replication.throttled.replicas", Rule::Replicas),
     stored("index.interval.bytes", Rule::number(4096, 0..=INT_MAX, "bytes")),
+    for_keys(KEY_INDEX, Rule::Flag { default: false }),
+    for_keys(KEY_PARTITION_DELIMITER, Rule::Text { bytes_max: 16 }),
+    for_schemas(KEY_SCHEMA_VALIDATION, VALIDATIONS),
+    for_keys(KEY_VERSIONS, Rule::Flag { default: false }),
     stored("leader.replication.throttled.replicas", Rule::Replicas),
     stored("local.retention.bytes", Rule::number(-2, -2..=LONG_MAX, "bytes")),
     stored("local.retention.ms", Rule::number(-2, -2..=LONG_MAX, "ms")),
@@ -134,6 +149,7 @@ static SPECS: &[ConfigSpec] = &[
     unchanged(ConfigKey::MinCompactionLagMs),
     with_range(ConfigKey::MinInsyncReplicas, 1..=INT_MAX).without_effect(),
     stored("preallocate", Rule::Flag { default: false }),
+    for_schemas(RECORD_FORMAT, &["any", "cloudevents"]),
     stored("remote.copy.lag.bytes", Rule::number(0, -1..=LONG_MAX, "bytes")),
     stored("remote.copy.lag.ms", Rule::number(0, -1..=LONG_MAX, "ms")),
     stored("remote.log.copy.disable", Rule::Flag { default: false }),
@@ -147,10 +163,19 @@ static SPECS: &[ConfigSpec] = &[
     stored("segment.jitter.ms", Rule::number(0, 0..=LONG_MAX, "ms")),
     unchanged(ConfigKey::SegmentMs),
     stored("unclean.leader.election.enable", Rule::Flag { default: false }),
+    for_schemas(VALUE_SCHEMA_VALIDATION, VALIDATIONS),
 ];
 
 const fn enforced(name: &'static str, rule: Rule) -> ConfigSpec {
-    ConfigSpec { name, key: None, rule, has_effect: true }
+    ConfigSpec { name, key: None, rule, has_effect: true, since: None }
+}
+
+const fn for_keys(name: &'static str, rule: Rule) -> ConfigSpec {
+    ConfigSpec { since: Some(FeatureLevel::KEYS), ..enforced(name, rule) }
+}
+
+const fn for_schemas(name: &'static str, words: &'static [&'static str]) -> ConfigSpec {
+    ConfigSpec { since: Some(FeatureLevel::SCHEMAS), ..enforced(name, Rule::Word(words)) }
 }
 
 const fn stored(name: &'static str, rule: Rule) -> ConfigSpec {
@@ -158,7 +183,7 @@ const fn stored(name: &'static str, rule: Rule) -> ConfigSpec {
 }
 
 const fn widened(key: ConfigKey, rule: Rule) -> ConfigSpec {
-    ConfigSpec { name: key.name(), key: Some(key), rule, has_effect: true }
+    ConfigSpec { name: key.name(), key: Some(key), rule, has_effect: true, since: None }
 }
 
 const fn unchanged(key: ConfigKey) -> ConfigSpec {

@@ -2,7 +2,7 @@
 
 use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, FeatureLevels};
 
-use super::{Broker, Change, Command, ConfigKey, Machine, Outcome, Rejection, Reply};
+use super::{Broker, Change, Command, ConfigKey, ConfigSpec, Machine, Outcome, Rejection, Reply};
 
 impl Machine {
     /// The cluster's feature level.
@@ -47,6 +47,9 @@ impl Machine {
                 self.require(FeatureLevel::SECURITY, "changing users, tokens, ACLs or quotas")
             }
             Command::ChangeQueues { .. } => self.require(FeatureLevel::QUEUES, "a queue"),
+            Command::ChangeSchemas { .. } => {
+                self.require(FeatureLevel::SCHEMAS, "the schema registry")
+            }
             _ => Ok(()),
         }
     }
@@ -61,6 +64,9 @@ impl Machine {
         changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Result<(), Rejection> {
         for (name, text) in changes {
+            if let Some(needed) = ConfigSpec::find(name).and_then(|spec| spec.since) {
+                self.require(needed, name)?;
+            }
             let Ok(key) = ConfigKey::from_name(name) else { continue };
             let value = text.and_then(|text| key.parse(text).ok());
             let needed = value.map_or(key.since(), |value| key.since_with(value));

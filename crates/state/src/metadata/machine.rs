@@ -9,12 +9,12 @@ use tidelog_types::{
 };
 
 use super::config::resolve;
-use super::config_overrides::Catalog;
+use super::config_overrides::{Catalog, invalid_config};
 use super::{
     AssignmentTarget, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry,
     ConfigOverrides, ConfigScope, Leader, LeaderReport, Outcome, Partition, PartitionState,
-    QueueTables, Rejection, Reply, ScopedConfig, SecurityTables, TimestampPolicy, Topic,
-    TopicConfig, TopicState,
+    QueueTables, Rejection, Reply, SchemaTables, ScopedConfig, SecurityTables, TimestampPolicy,
+    Topic, TopicConfig, TopicState,
 };
 use crate::DecodeError;
 
@@ -56,6 +56,7 @@ pub struct Machine {
     pub(super) producer_id_next: i64,
     pub(super) security: Arc<SecurityTables>,
     pub(super) queues: Arc<QueueTables>,
+    pub(super) schemas: Arc<SchemaTables>,
 }
 
 impl Machine {
@@ -337,6 +338,7 @@ impl Machine {
                 Ok(Outcome::ConfigsSet)
             }
             Command::ChangeQueues { change } => self.change_queues(change, append_time, changes),
+            Command::ChangeSchemas { change } => self.change_schemas(change),
             Command::CreateAssigned { topic, target, assignments, unreachable } => match target {
                 AssignmentTarget::NewTopic { name, configs } => {
                     let new = (*topic, name.as_str(), append_time);
@@ -368,9 +370,25 @@ impl Machine {
                 (&mut topic.configs, Change::TopicConfig(id))
             }
         };
-        if configs.change(Catalog::at(self.feature_level), pairs)? {
-            changes.push(change);
+        let mut changed = configs.clone();
+        if !changed.change(Catalog::at(self.feature_level), pairs)? {
+            return Ok(Outcome::ConfigsSet);
         }
+        match (scope, changed.first_event_config()) {
+            (ConfigScope::Cluster, Some(name)) => {
+                return Err(invalid_config(format!("{name} can only be set on a topic")));
+            }
+            // Such a queue deletes the records that it has finished.
+            (ConfigScope::Topic(id), _)
+                if changed.is_versioned() && self.queues.on_topic(id).any(|it| it.owns_topic) =>
+            {
+                let message = "a topic that was created for a queue cannot have key.versions";
+                return Err(invalid_config(message.to_owned()));
+            }
+            _ => changed.check_change(configs)?,
+        }
+        *configs = changed;
+        changes.push(change);
         Ok(Outcome::ConfigsSet)
     }
 

@@ -1,5 +1,5 @@
 //! The cluster's metadata: brokers, topics, partition assignments, configs, producer ids, and the
-//! [`SecurityTables`].
+//! [`SecurityTables`], [`QueueTables`] and [`SchemaTables`].
 //!
 //! One Raft group holds the metadata, like Kafka's KRaft quorum (KIP-500), and its leader is the
 //! controller. Every broker replicates that log and applies it to a [`Machine`]. Each applied
@@ -58,6 +58,7 @@ mod config_key;
 mod config_overrides;
 mod config_rule;
 mod config_spec;
+mod event_config;
 mod features;
 mod machine;
 mod moves;
@@ -66,6 +67,7 @@ mod placement;
 mod plan;
 mod queues;
 mod registry;
+mod schemas;
 mod security;
 mod snapshot;
 mod software;
@@ -85,6 +87,7 @@ pub use config::{ConfigEntry, ConfigSource, ScopedConfig, TimestampPolicy, Topic
 pub use config_key::{CONFIG_KEYS, ConfigKey, ConfigValue, InvalidConfig};
 pub use config_overrides::ConfigOverrides;
 pub use config_spec::{ConfigSpec, ConfigType};
+pub use event_config::{ContentRules, KeyConfig, SchemaValidation};
 pub use features::check_levels;
 pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};
 pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
@@ -96,6 +99,10 @@ pub use plan::{
 pub use queues::{
     BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, ExchangeKind, HeaderMatch,
     NewQueueTopic, QUEUES_MAX, QueueChange, QueueTables, RoutedHeader,
+};
+pub use schemas::{
+    SCHEMA_NUMBER_MAX, SCHEMAS_BYTES_MAX, SUBJECTS_MAX, SchemaChange, SchemaTables, Setting,
+    StoredReference, StoredSchema, Subject, SubjectSettings, SubjectVersion, VERSIONS_MAX,
 };
 pub use security::{
     ACLS_MAX, AclTable, QUOTAS_MAX, Requester, SCRAM_ITERATIONS, SecurityChange, SecurityTables,

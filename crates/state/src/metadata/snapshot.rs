@@ -1,7 +1,7 @@
 //! The snapshot format of the metadata.
 //!
 //! ```text
-//! version u8 = 3 to 8
+//! version u8 = 3 to 9
 //! applied      option (term u64, index u64)
 //! cluster      option u128
 //! feature_level u32, from version 4 on
@@ -18,7 +18,8 @@
 //!              leader option (term u64, node u64), voters_at option (term u64, index u64),
 //!              revision u32, leaving list of (node u64, released u8))
 //! security     list of changes (see `security/encoding.rs`), from version 7 on
-//! queues       see `queues/encoding.rs`, from version 8 on
+//! queues       see `queues/encoding.rs`, in version 8, and as an option from version 9 on
+//! schemas      see `schemas/encoding.rs`, from version 9 on
 //! ```
 //!
 //! Version 2 added `voters_at`, `revision` and `leaving`. Version 3 added `draining` and `removed`.
@@ -27,7 +28,8 @@
 //! keys and values of the feature level `kafka`. It is written only while one of those is set.
 //! Version 6 added `removal_times`, and is written only if that list has entries. Version 7 added
 //! `security`, and is written only if there is a user, an ACL or a quota. Version 8 added `queues`,
-//! and is written only if those tables have entries.
+//! and is written only if those tables have entries. Version 9 added `schemas` and the configs for
+//! keys and schemas, and is written only once one of those is used.
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
@@ -45,13 +47,16 @@ use super::config_overrides::Catalog;
 use super::security::{read_tables, write_tables};
 use super::{
     Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState,
-    QueueTables, Topic, TopicState,
+    QueueTables, SchemaTables, Topic, TopicState,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 8;
+pub const VERSION: u8 = 9;
+
+/// The snapshot version written while there are queues, but no schemas and no configs for keys.
+const VERSION_OF_QUEUES: u8 = 8;
 
 /// The snapshot version written while there are security tables, but no queues.
 const VERSION_OF_SECURITY: u8 = 7;
@@ -99,6 +104,10 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
         write_tables(&mut writer, &machine.security);
     }
     if version >= VERSION {
+        let queues = Some(&machine.queues).filter(|queues| !queues.is_empty());
+        writer.option(queues, |writer, queues| queues.write(writer));
+        machine.schemas.write(&mut writer);
+    } else if version == VERSION_OF_QUEUES {
         machine.queues.write(&mut writer);
     }
     writer.finish()
@@ -109,8 +118,12 @@ fn version(machine: &Machine) -> u8 {
     let mut scopes = machine.topics().map(|topic| &topic.configs).chain([&machine.configs]);
     if machine.feature_level == FeatureLevel::FIRST {
         VERSION_OF_FIRST_LEVEL
-    } else if !machine.queues.is_empty() {
+    } else if !machine.schemas.is_unused()
+        || machine.topics().any(|topic| topic.configs.first_event_config().is_some())
+    {
         VERSION
+    } else if !machine.queues.is_empty() {
+        VERSION_OF_QUEUES
     } else if !machine.security.is_empty() {
         VERSION_OF_SECURITY
     } else if !machine.removal_times.is_empty() {
@@ -148,8 +161,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     if reader.version() >= 7 {
         security = Arc::new(read_tables(&mut reader)?);
     }
-    let mut queues = Arc::default();
-    if reader.version() >= 8 {
+    let (mut queues, mut schemas) = Default::default();
+    if reader.version() >= 9 {
+        queues = Arc::new(reader.option(QueueTables::read)?.unwrap_or_default());
+        schemas = Arc::new(SchemaTables::read(&mut reader)?);
+    } else if reader.version() == 8 {
         queues = Arc::new(QueueTables::read(&mut reader)?);
     }
     let malformed = reader.malformed();
@@ -173,6 +189,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         producer_id_next,
         security,
         queues,
+        schemas,
     })
 }
 

@@ -59,6 +59,7 @@ impl Machine {
         let pairs = wanted.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
         self.require_for_configs(pairs.clone())?;
         configs.change(Catalog::at(self.feature_level), pairs)?;
+        configs.check_versions()?;
         Ok(configs)
     }
 
@@ -102,6 +103,7 @@ impl Machine {
         }
         let added = wanted - present;
         if added > 0 {
+            check_growable(topic)?;
             Self::check_partition_count(wanted)?;
             self.check_cluster_limit(added)?;
         }
@@ -288,6 +290,18 @@ impl Machine {
             leader: None,
         }
     }
+}
+
+/// With more partitions, a key would be looked up in a partition that does not know its version.
+pub(super) fn check_growable(topic: &Topic) -> Result<(), Rejection> {
+    if !topic.configs.is_versioned() {
+        return Ok(());
+    }
+    let message = format!(
+        "topic {} has key.versions, so its partition count is fixed: keys would lose their versions",
+        topic.name
+    );
+    Err(Rejection::new(ErrorCode::InvalidPartitions, message))
 }
 
 pub(super) fn topic_name(name: &str) -> Result<TopicName, Rejection> {

@@ -81,6 +81,8 @@ pub struct Sequencer {
     ordinal_next: u64,
     ordinals_applied: u64,
     ticket_next: u64,
+    /// The offset that the next accepted batch gets, if it takes effect.
+    offset_next: Offset,
     append_time: Timestamp,
     guard: TimeGuard,
 }
@@ -113,6 +115,7 @@ impl Sequencer {
             ordinal_next: machine.ordinal_next(),
             ordinals_applied: machine.ordinal_next(),
             ticket_next: 0,
+            offset_next: machine.high_watermark(),
             append_time: machine.append_time(),
             guard: TimeGuard::default(),
         })
@@ -156,9 +159,23 @@ impl Sequencer {
             Ok(()) if self.transactions.is_open(batch.producer_id) => {
                 Decision::Reject(ErrorCode::InvalidTxnState)
             }
-            Ok(()) => Decision::Append { ticket: self.accept(batch_id, None) },
+            Ok(()) => Decision::Append { ticket: self.accept(batch.count, batch_id, None) },
             Err(decision) => decision,
         }
+    }
+
+    /// Like [`Sequencer::offer`], but rejects the batch with `CONDITION_FAILED` unless it would start
+    /// at `base_offset`. The batches in flight count, because this one takes effect only if they do.
+    pub fn offer_at(
+        &mut self,
+        batch: &batch::Info,
+        base_offset: Offset,
+        now: Timestamp,
+    ) -> Decision {
+        if self.state == State::Running && self.offset_next != base_offset {
+            return Decision::Reject(ErrorCode::ConditionFailed);
+        }
+        self.offer(batch, now)
     }
 
     /// Like [`Sequencer::offer`], for a transactional batch. The batch can open a transaction only
@@ -183,7 +200,7 @@ impl Sequencer {
         };
         checked.err().unwrap_or_else(|| {
             self.transactions.accept_batch(producer);
-            Decision::Append { ticket: self.accept(Some(batch_id), None) }
+            Decision::Append { ticket: self.accept(batch.count, Some(batch_id), None) }
         })
     }
 
@@ -194,7 +211,7 @@ impl Sequencer {
             return Decision::Hold;
         }
         self.transactions.check_marker(marker).err().unwrap_or_else(|| {
-            let ticket = self.accept(None, Some(marker.producer));
+            let ticket = self.accept(1, None, Some(marker.producer));
             self.transactions.accept_marker(marker, ticket);
             Decision::Append { ticket }
         })
@@ -283,6 +300,7 @@ impl Sequencer {
         self.overlay.clear();
         self.transactions = TransactionGate::of(machine);
         self.ordinal_next = self.ordinals_applied;
+        self.offset_next = machine.high_watermark();
         self.append_time = self.append_time.max(machine.append_time());
         self.state = State::Running;
         Ok(())
@@ -362,7 +380,13 @@ impl Sequencer {
         idle.nth(excess).is_some_and(|(last, _)| now.0 - last.0 >= PRODUCER_KEPT_MS_MIN)
     }
 
-    fn accept(&mut self, batch_id: Option<BatchId>, marked: Option<ProducerIdentity>) -> Ticket {
+    fn accept(
+        &mut self,
+        offsets: u32,
+        batch_id: Option<BatchId>,
+        marked: Option<ProducerIdentity>,
+    ) -> Ticket {
+        self.offset_next = self.offset_next.plus(offsets.into());
         let ticket = Ticket(self.ticket_next);
         self.ticket_next += 1;
         if let Some(batch_id) = batch_id {

@@ -6,6 +6,7 @@
 mod assign;
 mod bytes;
 mod dice;
+mod events;
 mod golden;
 mod group_kafka;
 mod group_model;

@@ -309,6 +309,7 @@ impl SequencerTask {
         let sequencer = self.sequencer.as_mut().expect("checked by the caller");
         let decision = match kind {
             AppendKind::Plain => sequencer.offer(&info, now),
+            AppendKind::At(base_offset) => sequencer.offer_at(&info, base_offset, now),
             AppendKind::Transactional(number) => sequencer.offer_transactional(&info, number, now),
             AppendKind::Marker(marker) => sequencer.offer_marker(&marker),
         };
@@ -330,7 +331,9 @@ impl SequencerTask {
             }
             Decision::Hold => Err(ProposeError::Retry),
             Decision::Reject(
-                code @ (ErrorCode::ResourceExhausted | ErrorCode::InvalidTxnState),
+                code @ (ErrorCode::ResourceExhausted
+                | ErrorCode::InvalidTxnState
+                | ErrorCode::ConditionFailed),
             ) => Err(ProposeError::Rejected(code)),
             Decision::Reject(code) => Err(match sequencer.expected(info.producer_id) {
                 // A marker has fenced the producer, so its sequence number no longer matters.

@@ -90,10 +90,12 @@ pub(crate) struct Append {
     pub(crate) reply: Reply,
 }
 
-/// The part that a queued batch plays in a transaction.
+/// Which checks a queued batch gets.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum AppendKind {
     Plain,
+    /// Records that must start at this offset.
+    At(Offset),
     /// Records of a transaction, with its number if the coordinator was asked for it.
     Transactional(Option<TransactionNumber>),
     Marker(Marker),

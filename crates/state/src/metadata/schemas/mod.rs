@@ -1,0 +1,219 @@
+//! The tables of the schema registry: schemas by id, and the versions of each subject.
+//!
+//! The state machine treats a schema as opaque text. The proposer parses it and checks its
+//! compatibility, because replicas with other library versions could disagree on those. A change
+//! names the revision of the subject that was checked, and is rejected if the subject has changed
+//! since. `change` applies the commands, and `encoding` has the formats.
+
+mod change;
+mod encoding;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use tidelog_types::schema::{Compatibility, RegistryMode, SchemaFormat, SchemaId};
+
+pub use self::change::{SchemaChange, Setting};
+
+/// The most bytes of all schemas in a cluster.
+pub const SCHEMAS_BYTES_MAX: usize = 64 << 20;
+
+/// The most subjects in a cluster.
+pub const SUBJECTS_MAX: usize = 20_000;
+
+/// The most versions of a subject, including those that are not permanently deleted.
+pub const VERSIONS_MAX: usize = 1_000;
+
+/// The highest schema id or version. Clients hold both in a signed 32-bit integer.
+pub const SCHEMA_NUMBER_MAX: u32 = i32::MAX as u32;
+
+/// What a version or a reference counts towards [`SCHEMAS_BYTES_MAX`], apart from its texts.
+const ENTRY_BYTES: usize = 256;
+
+/// A registered schema.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredSchema {
+    /// A hash of the format, the normalized text and the references. Equivalent schemas share it.
+    pub guid: u128,
+    /// The language of the text.
+    pub format: SchemaFormat,
+    /// The text.
+    pub text: String,
+    /// The schemas that the text refers to.
+    pub references: Vec<StoredReference>,
+}
+
+impl StoredSchema {
+    /// Creates a schema.
+    #[must_use]
+    pub const fn new(
+        guid: u128,
+        format: SchemaFormat,
+        text: String,
+        references: Vec<StoredReference>,
+    ) -> Self {
+        Self { guid, format, text, references }
+    }
+
+    fn bytes(&self) -> usize {
+        let references = self.references.iter();
+        self.text.len() + references.map(|it| ENTRY_BYTES + it.name.len()).sum::<usize>()
+    }
+}
+
+/// A reference from one schema to a version of a subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredReference {
+    /// The name by which the text refers to it.
+    pub name: String,
+    /// The subject.
+    pub subject: String,
+    /// The version.
+    pub version: u32,
+    /// The version's schema.
+    pub id: SchemaId,
+}
+
+impl StoredReference {
+    /// Creates a reference.
+    #[must_use]
+    pub const fn new(name: String, subject: String, version: u32, id: SchemaId) -> Self {
+        Self { name, subject, version, id }
+    }
+}
+
+/// One version of a subject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SubjectVersion {
+    /// The schema.
+    pub id: SchemaId,
+    /// Whether the version is soft-deleted. Its schema can then still be read by id.
+    pub is_deleted: bool,
+}
+
+/// The settings of a subject, or the defaults for all subjects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SubjectSettings {
+    /// The compatibility level, if it is set.
+    pub compatibility: Option<Compatibility>,
+    /// The mode, if it is set.
+    pub mode: Option<RegistryMode>,
+}
+
+/// A subject that has versions or settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Subject {
+    /// The versions, by number.
+    pub versions: BTreeMap<u32, SubjectVersion>,
+    /// The subject's own settings.
+    pub settings: SubjectSettings,
+    /// The revision of the tables when the subject last changed.
+    pub revision: u64,
+}
+
+impl Subject {
+    /// The versions that are not deleted, oldest first.
+    pub fn live(&self) -> impl DoubleEndedIterator<Item = (u32, SchemaId)> + '_ {
+        let live = self.versions.iter().filter(|(_, version)| !version.is_deleted);
+        live.map(|(number, version)| (*number, version.id))
+    }
+}
+
+/// All schemas and subjects.
+///
+/// Invariants:
+/// - `schemas` has exactly the schemas of all versions, and `uses` indexes those versions.
+/// - Each reference names a version that exists.
+/// - `last_id` never decreases, and no schema has a higher id.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SchemaTables {
+    schemas: BTreeMap<SchemaId, Arc<StoredSchema>>,
+    subjects: BTreeMap<Arc<str>, Arc<Subject>>,
+    uses: BTreeSet<(SchemaId, Arc<str>, u32)>,
+    defaults: SubjectSettings,
+    last_id: u32,
+    /// The number of changes so far.
+    revision: u64,
+}
+
+impl SchemaTables {
+    /// Whether the registry has never been changed.
+    #[must_use]
+    pub const fn is_unused(&self) -> bool {
+        self.revision == 0
+    }
+
+    /// Looks up a schema by id.
+    #[must_use]
+    pub fn schema(&self, id: SchemaId) -> Option<&Arc<StoredSchema>> {
+        self.schemas.get(&id)
+    }
+
+    /// All schemas, by id.
+    pub fn schemas(&self) -> impl Iterator<Item = (SchemaId, &Arc<StoredSchema>)> {
+        self.schemas.iter().map(|(id, schema)| (*id, schema))
+    }
+
+    /// Looks up a subject.
+    #[must_use]
+    pub fn subject(&self, name: &str) -> Option<&Subject> {
+        self.subjects.get(name).map(|subject| &**subject)
+    }
+
+    /// The subjects whose names sort after `after`.
+    pub fn subjects_after(&self, after: &str) -> impl Iterator<Item = (&str, &Subject)> + use<'_> {
+        let subjects = self.subjects.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        subjects.map(|(name, subject)| (&**name, &**subject))
+    }
+
+    /// The subjects and versions that have a schema, including the soft-deleted ones.
+    pub fn uses(&self, id: SchemaId) -> impl Iterator<Item = (&str, u32, SubjectVersion)> {
+        let uses = self.uses.range((id, Arc::from(""), 0)..).take_while(move |it| it.0 == id);
+        uses.map(|(_, name, number)| (&**name, *number, self.subjects[name].versions[number]))
+    }
+
+    /// The schemas that refer to a version.
+    pub fn referring_to<'a>(
+        &'a self,
+        subject: &'a str,
+        version: u32,
+    ) -> impl Iterator<Item = SchemaId> + 'a {
+        let refers = move |it: &StoredReference| it.subject == subject && it.version == version;
+        self.schemas().filter(move |(_, it)| it.references.iter().any(refers)).map(|(id, _)| id)
+    }
+
+    /// The settings that are set for a subject, or the defaults for `None`.
+    #[must_use]
+    pub fn settings(&self, subject: Option<&str>) -> SubjectSettings {
+        let own = |name| self.subject(name).map(|it| it.settings).unwrap_or_default();
+        subject.map_or(self.defaults, own)
+    }
+
+    /// The effective compatibility level of a subject, or the default for `None`.
+    #[must_use]
+    pub fn compatibility(&self, subject: Option<&str>) -> Compatibility {
+        self.settings(subject).compatibility.or(self.defaults.compatibility).unwrap_or_default()
+    }
+
+    /// The effective mode of a subject, or the default for `None`.
+    #[must_use]
+    pub fn mode(&self, subject: Option<&str>) -> RegistryMode {
+        self.settings(subject).mode.or(self.defaults.mode).unwrap_or_default()
+    }
+
+    /// The revision of a subject, or 0 if it does not exist.
+    #[must_use]
+    pub fn revision(&self, subject: &str) -> u64 {
+        self.subject(subject).map_or(0, |subject| subject.revision)
+    }
+
+    fn bytes(&self) -> usize {
+        self.uses.len() * ENTRY_BYTES + self.schemas.values().map(|it| it.bytes()).sum::<usize>()
+    }
+}
