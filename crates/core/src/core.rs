@@ -12,6 +12,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::activity::Activity;
+use crate::api::keys::Gates;
+use crate::api::schemas::ParsedSchemas;
 use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
 use crate::bootstrap::identity::Identity;
@@ -53,8 +55,12 @@ pub struct Core {
     pub(crate) completions: Completions,
     /// The tasks and counters of queues.
     pub(crate) queues: QueueRuntime,
-    /// The index of record ids.
+    /// The index of records by key and id.
     pub(crate) index: Index,
+    /// The tasks that decide conditional appends.
+    pub(crate) gates: Gates,
+    /// The schemas that were parsed recently.
+    pub(crate) schemas: Arc<ParsedSchemas>,
     /// The samples for the console.
     pub(crate) activity: Activity,
     /// The memory budget for produced batches that are waiting for an ack.
@@ -121,6 +127,8 @@ impl Core {
             completions: Completions::default(),
             queues: QueueRuntime::default(),
             index: Index::default(),
+            gates: Gates::default(),
+            schemas: Arc::default(),
             activity: Activity::default(),
             in_flight: Budget::new(in_flight.bytes()),
             fetched: Budget::new(fetched.bytes()),

@@ -82,7 +82,6 @@ mod session;
 mod tasks;
 mod tls;
 
-pub use api::admin;
 pub use api::fetch::{Fetched, READ_BYTES_MIN, Reader, Start};
 pub use api::groups::kafka as kafka_groups;
 pub use api::lookup::{Found, Lookup};
@@ -90,7 +89,7 @@ pub use api::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLa
 pub use api::produce::{Ack, Appender, InTransaction};
 pub use api::security::PasswordChange;
 pub use api::transactions::kafka::TransactionRef;
-pub use api::{PartitionRef, exhausted, invalid, isolation, size, time};
+pub use api::{PartitionRef, admin, exhausted, invalid, isolation, schemas, size, time};
 pub use bootstrap::DataDir;
 pub use bootstrap::error::{RunError, StartError};
 pub use bootstrap::formation::FormationError;

@@ -59,6 +59,8 @@ pub enum Endpoint {
     Sqs,
     /// HTTP for the web console and its JSON API.
     Console,
+    /// The REST API of the schema registry.
+    Registry,
 }
 
 impl Endpoint {
@@ -73,6 +75,7 @@ impl Endpoint {
             Self::Amqp => "amqp",
             Self::Sqs => "sqs",
             Self::Console => "console",
+            Self::Registry => "registry",
         }
     }
 }

@@ -7,8 +7,9 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1;
 
 use super::queues::native as queues;
+use super::schemas::native as schemas;
 use super::transactions::{describe, orphans, producer};
-use super::{groups, offsets, produce, records};
+use super::{causes, groups, keys, offsets, produce, records};
 use crate::security::audit::requests::Audited;
 use crate::{Error, GaugeGuard, Session, limits};
 
@@ -177,6 +178,37 @@ calls! {
     settle(SettleRequest) -> SettleResponse = queues::settle;
 }
 
+calls! {
+    run;
+    /// Writes records to one partition if their conditions hold.
+    append_conditionally(KeyAppendRequest) -> KeyAppendResponse = keys::append, Keys;
+    /// Returns the latest record of a key.
+    get_key(KeyGetRequest) -> KeyGetResponse = keys::get, Keys;
+    /// Returns one page of a key's records.
+    key_history(KeyHistoryRequest) -> KeyHistoryResponse = keys::history, Keys;
+    /// Returns one page of the latest values of the keys with a prefix.
+    scan_keys(KeyScanRequest) -> KeyScanResponse = keys::scan, Keys;
+    /// Waits until a consumer group has committed the writes of a token.
+    wait_for_group(WaitForGroupRequest) -> WaitForGroupResponse = keys::wait_for_group, Keys;
+    /// Returns the causal tree that contains an event.
+    trace_event(TraceEventRequest) -> TraceEventResponse = causes::trace, Trace;
+}
+
+// The registry audits its changes itself.
+calls! {
+    run;
+    /// Adds a version to a subject.
+    register_schema(RegisterSchemaRequest) -> RegisterSchemaResponse = schemas::register;
+    /// Returns a schema.
+    get_schema(GetSchemaRequest) -> GetSchemaResponse = schemas::get;
+    /// Lists one page of the subjects that the caller may describe.
+    list_subjects(ListSubjectsRequest) -> ListSubjectsResponse = schemas::list;
+    /// Deletes versions of a subject.
+    delete_subject(DeleteSubjectRequest) -> DeleteSubjectResponse = schemas::delete;
+    /// Reads or changes the settings of a subject, or their defaults.
+    configure_subject(ConfigureSubjectRequest) -> ConfigureSubjectResponse = schemas::configure;
+}
+
 // The calls that change the security tables audit each change themselves.
 calls! {
     run;
@@ -245,6 +277,13 @@ pub(super) enum Class {
     /// Calls that convert between records and batches, and so may decompress a batch.
     Records,
     Reader,
+    Keys,
+    /// The `Keys` calls that wait for a consumer group, which may have stopped.
+    GroupWait,
+    /// Calls that search topics for related events.
+    Trace,
+    /// Calls that parse a schema or change the registry.
+    Schema,
 }
 
 impl Session {
@@ -276,6 +315,16 @@ impl Session {
                 limits::RECORDS_CALLS_MAX,
                 "ProduceRecords and FetchRecords calls",
             ),
+            Class::Keys => (&counters.key_calls, limits::KEY_CALLS_MAX, "KeyService calls"),
+            Class::GroupWait => (
+                &counters.group_waits,
+                limits::GROUP_WAITS_MAX,
+                "reads that wait for a consumer group",
+            ),
+            Class::Trace => (&counters.trace_calls, limits::TRACE_CALLS_MAX, "TraceEvent calls"),
+            Class::Schema => {
+                (&counters.schema_calls, limits::SCHEMA_CALLS_MAX, "schema registrations")
+            }
             Class::Reader => {
                 (&counters.fetch_streams, streams_max, "fetch streams (limits.fetch_streams)")
             }

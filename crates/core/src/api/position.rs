@@ -104,17 +104,22 @@ pub(crate) async fn find_time(
     view: Watermarks,
     time: Timestamp,
 ) -> Result<Option<(Offset, Timestamp)>, Error> {
-    let here = |now: &Watermarks| now.readable >= view.progress.high_watermark;
-    let mut changes = partition.watch_watermarks();
-    let is_readable =
-        matches!(timeout(limits::LINEARIZE_TIMEOUT, changes.wait_for(here)).await, Ok(Ok(_)));
-    if !is_readable {
-        let message =
-            "the leader has not written all committed records to its own disk yet: retry later";
-        let error = Error::new(ErrorCode::OffsetNotAvailable, message);
-        return Err(error.with_retry_after(limits::RETRY_AFTER));
-    }
+    wait_until_readable(partition, view.progress.high_watermark).await?;
     partition.offset_at(time).await.map_err(|err| read_error(&err))
+}
+
+/// Waits until the committed records below `end` are on this replica's own disk.
+pub(crate) async fn wait_until_readable(partition: &Partition, end: Offset) -> Result<(), Error> {
+    let mut changes = partition.watch_watermarks();
+    let is_readable = async { changes.wait_for(|now| now.readable >= end).await.is_ok() };
+    if partition.watermarks().readable >= end
+        || timeout(limits::LINEARIZE_TIMEOUT, is_readable).await == Ok(true)
+    {
+        return Ok(());
+    }
+    let message =
+        "the leader has not written all committed records to its own disk yet: retry later";
+    Err(Error::new(ErrorCode::OffsetNotAvailable, message).with_retry_after(limits::RETRY_AFTER))
 }
 
 /// Converts a failed read into a protocol error.

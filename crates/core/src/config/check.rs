@@ -99,7 +99,8 @@ fn listeners(config: &Settings) -> Option<String> {
             ));
         }
         let told_by_initial_brokers = *name == "internal" && config.seeds.is_empty();
-        let is_advertised = !told_by_initial_brokers && !["amqp", "sqs", "console"].contains(name);
+        let is_advertised =
+            !told_by_initial_brokers && !["amqp", "sqs", "console", "registry"].contains(name);
         if is_advertised && advertised.is_none() && one.bind.is_unspecified() {
             return Some(format!(
                 "listener.{name}.advertised is missing: it is required with the wildcard address {}",

@@ -16,7 +16,7 @@ pub struct OptionalListener {
 impl Settings {
     /// The listeners that are off by default, with the addresses of those that are on.
     #[must_use]
-    pub fn optional_listeners(&self) -> [(Endpoint, Option<ListenerConfig>); 4] {
+    pub fn optional_listeners(&self) -> [(Endpoint, Option<ListenerConfig>); 5] {
         let of = |it: &OptionalListener| {
             it.bind.clone().map(|bind| ListenerConfig { bind, advertised: None })
         };
@@ -25,6 +25,7 @@ impl Settings {
             (Endpoint::Amqp, of(&self.amqp)),
             (Endpoint::Sqs, of(&self.sqs)),
             (Endpoint::Console, of(&self.console)),
+            (Endpoint::Registry, of(&self.registry)),
         ]
     }
 
@@ -34,6 +35,7 @@ impl Settings {
             (Endpoint::Amqp, &self.amqp.tls),
             (Endpoint::Sqs, &self.sqs.tls),
             (Endpoint::Console, &self.console.tls),
+            (Endpoint::Registry, &self.registry.tls),
         ])
     }
 }

@@ -193,6 +193,18 @@ keys! {
     "Like `listener.client.tls.client_ca`, for the console listener."
     "listener.console.tls.client_auth": ClientAuth = console.tls.client_auth;
     "Like `listener.client.tls.client_auth`, for the console listener."
+    "listener.registry.bind": Option<HostPort> = registry.bind;
+    "The address on which the broker serves the [schema registry](schemas.md)'s REST API. Without it, the registry listener is off."
+    "listener.registry.tls.mode": TlsMode = registry.tls.mode;
+    "Like `listener.client.tls.mode`, for the registry listener."
+    "listener.registry.tls.cert": Option<PathBuf> = registry.tls.cert;
+    "Like `listener.client.tls.cert`, for the registry listener."
+    "listener.registry.tls.key": Option<PathBuf> = registry.tls.key;
+    "Like `listener.client.tls.key`, for the registry listener."
+    "listener.registry.tls.client_ca": Option<PathBuf> = registry.tls.client_ca;
+    "Like `listener.client.tls.client_ca`, for the registry listener."
+    "listener.registry.tls.client_auth": ClientAuth = registry.tls.client_auth;
+    "Like `listener.client.tls.client_auth`, for the registry listener."
     "security.authorization": AuthorizationMode = security.authorization;
     "With `off`, every client is anonymous and may do everything. With `enforce`, clients must authenticate and may do only what an [ACL](access-control.md) allows. `warn` is the step between: it checks the credentials that clients present, and records what `enforce` would deny."
     "security.admin_token_sha256": Vec<TokenHash> = security.admin_token_sha256;
@@ -206,7 +218,7 @@ keys! {
     "security.certificate_principal": CertificatePrincipal = security.certificate_principal;
     "What names the user of a client certificate: the whole subject, as in `User:CN=billing,O=Shop`, or its common name, as in `User:billing`. With `common_name`, the CA can issue a certificate for any user except `admin`."
     "security.insecure": bool = security.insecure;
-    "Accepts listeners that are reachable from other machines without `tls.mode = require` and `enforce`. Without this key, such a client or internal listener causes a warning, and such a Kafka, AMQP or SQS listener keeps the broker from starting."
+    "Accepts listeners that are reachable from other machines without `tls.mode = require` and `enforce`. Without this key, such a client or internal listener causes a warning, and any other such listener keeps the broker from starting."
     "security.oidc.issuer": Option<String> = security.oidc.issuer;
     "The `iss` claim of the JWTs that the broker accepts. Without it, the broker accepts none."
     "security.oidc.audience": Option<String> = security.oidc.audience;

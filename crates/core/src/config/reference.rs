@@ -85,6 +85,7 @@ mod tests {
         }
         (config.amqp.tls, config.sqs.tls) = (config.tls.kafka.clone(), config.tls.kafka.clone());
         config.console.tls = config.tls.kafka.clone();
+        config.registry = config.sqs.clone();
         config.security.admin_token_sha256 = vec![crate::config::TokenHash::of("t")];
         config.security.admins = vec!["User:a".to_owned()];
         let oidc = &mut config.security.oidc;

@@ -170,6 +170,7 @@ impl Settings {
             Endpoint::Amqp => (self.amqp.bind.as_ref()?, &self.amqp.tls),
             Endpoint::Sqs => (self.sqs.bind.as_ref()?, &self.sqs.tls),
             Endpoint::Console => (self.console.bind.as_ref()?, &self.console.tls),
+            Endpoint::Registry => (self.registry.bind.as_ref()?, &self.registry.tls),
             Endpoint::Http => return None,
         };
         let is_enforced =

@@ -39,6 +39,8 @@ pub struct Settings {
     pub console: OptionalListener,
     /// `listener.console.host`.
     pub console_host: Option<String>,
+    /// The keys in `listener.registry`.
+    pub registry: OptionalListener,
 }
 
 /// The limits of transactions.

@@ -84,9 +84,16 @@ impl Map for FjallMap {
     fn page(&self, prefix: &[u8], after: &[u8], count: usize) -> io::Result<Vec<Pair>> {
         // With an upper bound, the search does not cross the deleted rows of other prefixes.
         let (_, end) = fjall::util::prefix_to_range(prefix);
+        if after > prefix && !after.starts_with(prefix) {
+            return Ok(Vec::new());
+        }
         let range = self.rows.range((Bound::Excluded(after.max(prefix).into()), end));
-        let pairs = range.take(count).map(|row| row.into_inner().map_err(io::Error::other));
-        pairs.map(|pair| pair.map(|(key, value)| (key.to_vec(), value.to_vec()))).collect()
+        range.take(count).map(to_pair).collect()
+    }
+
+    fn page_back(&self, prefix: &[u8], before: &[u8], count: usize) -> io::Result<Vec<Pair>> {
+        let range = self.rows.range::<&[u8], _>((Bound::Excluded(prefix), Bound::Excluded(before)));
+        range.rev().take(count).map(to_pair).collect()
     }
 
     fn apply(&self, changes: Vec<Put>) -> io::Result<()> {
@@ -102,6 +109,11 @@ impl Map for FjallMap {
         }
         batch.commit().map_err(io::Error::other)
     }
+}
+
+fn to_pair(row: fjall::Guard) -> io::Result<Pair> {
+    let (key, value) = row.into_inner().map_err(io::Error::other)?;
+    Ok((key.to_vec(), value.to_vec()))
 }
 
 impl fmt::Debug for FjallMap {

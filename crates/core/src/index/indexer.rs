@@ -1,4 +1,4 @@
-//! The task that indexes one partition, answers its lookups and deletes its expired rows.
+//! The task that indexes one partition, catches up for its lookups and deletes its expired rows.
 //!
 //! In the background it works in steps, under the same throttle as a consumer that reads from disk.
 //! A lookup first indexes whatever is missing, without that throttle.
@@ -7,14 +7,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tidelog_raft::{DiskSpace, Partition, ReadPause};
-use tidelog_types::{Offset, RaftGroupId, Timestamp};
+use tidelog_types::batch::SharedBatch;
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
-use super::ids::{self, Step};
-use super::rows::{self, Position};
-use super::{Lookup, store, unavailable, window};
+use super::rows::Position;
+use super::step::{Selection, Step};
+use super::{Lookup, Removed, Scope, scope, store, sweep, unavailable};
 use crate::api::position::read_error;
 use crate::cluster::Cluster;
 use crate::replicas::hosted::Replica;
@@ -41,8 +42,10 @@ struct Indexer {
     position: Option<Position>,
     pause: ReadPause,
     sweep_at: Instant,
-    /// The last key of the running sweep.
-    swept: Vec<u8>,
+    /// The running sweep: when it began, what had been removed from the log, and its last key.
+    sweep: Option<(Instant, Removed, Vec<u8>)>,
+    /// What had been removed from the log when the last complete sweep began.
+    swept: Removed,
 }
 
 pub(super) async fn run(
@@ -52,8 +55,9 @@ pub(super) async fn run(
     mut lookups: mpsc::Receiver<Lookup>,
 ) {
     let (stopped, sweep_at) = (core.stopped(), Instant::now() + SWEEP_INTERVAL_MIN);
-    let (source, position, pause, swept) = Default::default();
-    let mut indexer = Indexer { core, cluster, group, source, position, pause, sweep_at, swept };
+    let (source, position, pause, sweep, swept) = Default::default();
+    let mut indexer =
+        Indexer { core, cluster, group, source, position, pause, sweep_at, sweep, swept };
     tokio::select! {
         biased;
         () = stopped => {}
@@ -73,7 +77,7 @@ impl Indexer {
                 () = sleep_until(due) => None,
             };
             has_responded = lookup.is_some();
-            let Some(window) = self.window() else {
+            let Some(scope) = self.scope() else {
                 drop(lookup);
                 self.delete().await;
                 if self.core.index.indexers.retire(&self.group, lookups) {
@@ -87,13 +91,14 @@ impl Indexer {
                 replica.as_ref().map(Arc::downgrade).unwrap_or_default(),
                 self.core.index.store.deletions(),
             );
-            if !self.source.0.ptr_eq(&source.0) || self.source.1 != source.1 {
+            let has_other_scope = self.position.is_some_and(|it| it.has_keys != scope.has_keys);
+            if !self.source.0.ptr_eq(&source.0) || self.source.1 != source.1 || has_other_scope {
                 (self.source, self.position) = (source, None);
             }
             match (replica.as_ref().and_then(|it| it.partition()), lookup) {
-                (Some(partition), Some(lookup)) => self.respond(partition, window, lookup).await,
+                (Some(partition), Some(lookup)) => self.respond(partition, scope, lookup).await,
                 (Some(partition), None) => {
-                    due = self.work(partition, window).await.unwrap_or_else(|err| {
+                    due = self.work(partition, scope).await.unwrap_or_else(|err| {
                         debug!(group = %self.group, err = err.message, "indexing is paused");
                         Instant::now() + POLL_INTERVAL
                     });
@@ -103,50 +108,53 @@ impl Indexer {
         }
     }
 
-    /// The window, while the partition is indexed on this broker. Its replica may be closed for a
+    /// What to index, while the partition is indexed on this broker. Its replica may be closed for a
     /// while, for example during a repair, and keeps its rows meanwhile.
-    fn window(&self) -> Option<Duration> {
+    fn scope(&self) -> Option<Scope> {
         let machine = self.cluster.machine();
         let is_assigned =
             machine.partition(self.group).is_some_and(|it| machine.belongs_on(self.cluster.me, it));
-        window(&machine, self.group.topic)
+        scope(&machine, self.group.topic)
             .filter(|_| is_assigned || self.cluster.hosted.find(self.group).is_some())
     }
 
-    async fn respond(&mut self, partition: &Partition, window: Duration, lookup: Lookup) {
-        let Lookup { ids, end, since, reply } = lookup;
-        let find = async {
-            let mut position = self.position(partition, window).await?;
+    async fn respond(&mut self, partition: &Partition, scope: Scope, lookup: Lookup) {
+        let Lookup { end, reply } = lookup;
+        let reach = async {
+            if self.position.is_none()
+                && self.cluster.serving(self.group).is_err()
+                && !self.can_check_position(partition.watermarks().readable).await?
+            {
+                return Err(unavailable("the replica is catching up"));
+            }
+            let mut position = self.position(partition, scope).await?;
             while position.next < end {
                 if reply.is_closed() {
                     return Err(unavailable("the caller has left"));
                 }
-                position = self.advance(partition, window, position).await?;
+                position = self.advance(partition, scope, position).await?;
             }
-            if position.last_crc.is_none() {
-                return Ok(vec![None; ids.len()]);
-            }
-            let found = store::with(&self.core, move |map| position.find_ids(map, &ids, since));
-            found.await?.ok_or_else(|| self.start_again())
+            Ok(position)
         };
-        let result = find.await;
+        let result = reach.await;
         drop(reply.send(result));
     }
 
     /// Does one step of background work, and returns when the next is due.
-    async fn work(&mut self, partition: &Partition, window: Duration) -> Result<Instant, Error> {
+    async fn work(&mut self, partition: &Partition, scope: Scope) -> Result<Instant, Error> {
         let readable = partition.watermarks().readable;
         if self.position.is_none() && !self.can_check_position(readable).await? {
             return Ok(Instant::now() + POLL_INTERVAL);
         }
-        let mut position = self.position(partition, window).await?;
+        let mut position = self.position(partition, scope).await?;
         if self.sweep_at <= Instant::now() {
-            self.sweep(position, window).await?;
+            self.sweep(partition, position, scope.window).await?;
         }
-        if position.next < readable && partition.read_due(self.pause, position.next).is_none() {
-            position = self.advance(partition, window, position).await?;
+        let end = indexable_end(partition, scope);
+        if position.next < end && partition.read_due(self.pause, position.next).is_none() {
+            position = self.advance(partition, scope, position).await?;
         }
-        let next_step = match position.next < readable {
+        let next_step = match position.next < end {
             true => partition.read_due(self.pause, position.next).unwrap_or_else(Instant::now),
             false => Instant::now() + POLL_INTERVAL,
         };
@@ -164,68 +172,109 @@ impl Indexer {
         store::with(&self.core, move |map| Position::load(map, group)).await
     }
 
-    /// Continues from the stored position if it fits the log, and otherwise starts a new generation
-    /// at the beginning of the window.
-    async fn position(
-        &mut self,
-        partition: &Partition,
-        window: Duration,
-    ) -> Result<Position, Error> {
+    /// Continues from the stored position if it fits the log, and otherwise starts a new generation.
+    async fn position(&mut self, partition: &Partition, scope: Scope) -> Result<Position, Error> {
         if let Some(position) = self.position {
             return Ok(position);
         }
-        if let Some(stored) = self.stored().await?
+        let (group, has_keys) = (self.group, scope.has_keys);
+        if let Some(stored) = self.stored().await?.filter(|it| it.has_keys == has_keys)
             && fits(partition, stored).await?
         {
             return Ok(*self.position.insert(stored));
         }
-        let end = partition.watermarks().readable;
-        let first = partition.offset_at(self.start_of(window)).await;
-        let next = first.map_err(|err| read_error(&err))?.map_or(end, |(offset, _)| offset);
-        debug!(group = %self.group, offset = next.0, "building the record index");
+        let view = partition.watermarks();
+        let mut next = view.progress.log_start;
+        if !has_keys {
+            let first = partition.offset_at(self.start_of(scope.window)).await;
+            next = first.map_err(|err| read_error(&err))?.map_or(view.readable, |it| it.0);
+        }
+        debug!(%group, offset = next.0, "building the record index");
         let generation = (self.core.env.node.entropy)();
-        Ok(*self.position.insert(Position { group: self.group, generation, next, last_crc: None }))
+        Ok(*self.position.insert(Position { group, generation, has_keys, next, last_crc: None }))
     }
 
     async fn advance(
         &mut self,
         partition: &Partition,
-        window: Duration,
+        scope: Scope,
         position: Position,
     ) -> Result<Position, Error> {
         if !matches!(self.cluster.node.space(), DiskSpace::Enough | DiskSpace::Low) {
             return Err(unavailable("the disk is full or does not respond"));
         }
-        let from = position.next.max(partition.watermarks().progress.log_start);
-        let batches = partition.read_shared(&mut self.pause, from, STEP_BYTES).await;
-        let batches = batches.map_err(|err| read_error(&err))?;
-        if batches.is_empty() {
-            // A trim has deleted all records that were left to index.
-            self.position = None;
-            return Err(unavailable("the log was trimmed"));
-        }
-        // Other topics need the slot too, so it is not held while the store may stall.
-        let slot = match batches.iter().any(ids::is_compressed) {
-            true => Arc::clone(&self.core.decompression_slots).acquire_owned().await.ok(),
-            false => None,
-        };
-        let (since, now) = (self.start_of(window), self.core.now());
-        let step = self.core.env.blocking(move || {
-            let _slot = slot;
-            Step::decode(batches, since, now)
-        });
-        let step = step.await.map_err(unavailable)?;
+        let step = self.read_step(partition, scope, position.next).await?;
         let advanced = store::with(&self.core, move |map| position.advance(map, step));
         let position = advanced.await?.ok_or_else(|| self.start_again())?;
         Ok(*self.position.insert(position))
     }
 
-    async fn sweep(&mut self, position: Position, window: Duration) -> Result<(), Error> {
-        let (after, since) = (std::mem::take(&mut self.swept), self.start_of(window));
-        self.sweep_at = Instant::now() + (window / 2).max(SWEEP_INTERVAL_MIN);
-        let next = store::with(&self.core, move |map| position.sweep(map, &after, since));
-        if let Some(next) = next.await? {
-            (self.swept, self.sweep_at) = (next, Instant::now() + SWEEP_PAUSE);
+    async fn read_step(
+        &mut self,
+        partition: &Partition,
+        scope: Scope,
+        next: Offset,
+    ) -> Result<Step, Error> {
+        let (from, end) =
+            (next.max(partition.watermarks().progress.log_start), indexable_end(partition, scope));
+        if from >= end {
+            // If `from` is beyond `next`, a trim has deleted all records that were left to index.
+            return Err(match from > next {
+                true => self.start_again(),
+                false => unavailable("it waits for an open transaction to end"),
+            });
+        }
+        let batches = partition.read_shared(&mut self.pause, from, STEP_BYTES).await;
+        let mut batches = batches.map_err(|err| read_error(&err))?;
+        batches.retain(|batch| batch.base_offset() < end);
+        if batches.is_empty() {
+            return Err(unavailable("the log has changed"));
+        }
+        let mut keys = None;
+        if scope.has_keys {
+            keys = Some(partition.aborted_among(&batches).await.map_err(|err| read_error(&err))?);
+        }
+        // Other topics need the slot too, so it is not held while the store may stall.
+        let slot = match batches.iter().any(SharedBatch::is_compressed) {
+            true => Arc::clone(&self.core.decompression_slots).acquire_owned().await.ok(),
+            false => None,
+        };
+        let (ids_since, now) = (self.start_of(scope.window), self.core.now());
+        let step = self.core.env.blocking(move || {
+            let _slot = slot;
+            Step::decode(batches, &Selection { from, ids_since, now, keys })
+        });
+        step.await.map_err(unavailable)?.map_err(|(offset, err)| {
+            let message = format!("cannot index the keys of the batch at offset {offset}: {err}");
+            Error::new(ErrorCode::CorruptMessage, message)
+        })
+    }
+
+    /// Does one step of a sweep.
+    async fn sweep(
+        &mut self,
+        partition: &Partition,
+        position: Position,
+        window: Duration,
+    ) -> Result<(), Error> {
+        let start = || (Instant::now(), Removed::of(&partition.watermarks().progress), Vec::new());
+        let (began, removed, after) = self.sweep.take().unwrap_or_else(start);
+        // Sweeping a large index takes at most a tenth of the time.
+        let pause = (window / 2).max(SWEEP_INTERVAL_MIN).max(began.elapsed() * 10);
+        self.sweep_at = Instant::now() + pause;
+        // Until this generation has a stored position, readers take the previous one to be complete.
+        if position.last_crc.is_none() {
+            return Ok(());
+        }
+        let (since, changed) =
+            (self.start_of(window), Some(removed).filter(|it| *it != self.swept));
+        let step = move |map: &dyn crate::Map| sweep::sweep(map, position, &after, since, changed);
+        match store::with(&self.core, step).await? {
+            Some(next) => {
+                self.sweep = Some((began, removed, next));
+                self.sweep_at = Instant::now() + SWEEP_PAUSE;
+            }
+            None => self.swept = removed,
         }
         Ok(())
     }
@@ -234,8 +283,8 @@ impl Indexer {
     async fn delete(&mut self) {
         self.position = None;
         let (group, mut next) = (self.group, store::exists(&self.core).await.then(Vec::new));
-        while let Some(after) = next.filter(|_| self.window().is_none()) {
-            let deleted = store::with(&self.core, move |map| rows::delete(map, group, &after));
+        while let Some(after) = next.filter(|_| self.scope().is_none()) {
+            let deleted = store::with(&self.core, move |map| sweep::delete(map, group, &after));
             next = deleted.await.unwrap_or_default();
             tokio::time::sleep(SWEEP_PAUSE).await;
         }
@@ -251,6 +300,16 @@ impl Indexer {
     }
 }
 
+/// The end of the records that can be indexed now.
+fn indexable_end(partition: &Partition, scope: Scope) -> Offset {
+    let view = partition.watermarks();
+    if scope.has_keys {
+        partition.last_stable_offset(&view).min(view.readable)
+    } else {
+        view.readable
+    }
+}
+
 /// Whether the log still has the batch that was indexed last. After an unsafe recovery or a restored
 /// disk it may have other records at the same offsets.
 async fn fits(partition: &Partition, position: Position) -> Result<bool, Error> {
@@ -260,7 +319,5 @@ async fn fits(partition: &Partition, position: Position) -> Result<bool, Error> 
     }
     let last = Offset(position.next.0 - 1);
     let batches = partition.read_shared(&mut ReadPause::default(), last, 1).await;
-    let batch = batches.map_err(|err| read_error(&err))?.into_iter().next();
-    let batch = batch.filter(|batch| batch.next_offset() == position.next);
-    Ok(batch.map(|batch| ids::crc(&batch.into_bytes())) == position.last_crc)
+    Ok(batches.map_err(|err| read_error(&err))?.first().map(SharedBatch::crc) == position.last_crc)
 }

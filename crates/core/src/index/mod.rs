@@ -1,14 +1,16 @@
-//! The record index: finds a partition's records by their id.
+//! The record index: finds a partition's records by their key or their id.
 //!
-//! A partition is indexed while a queue of its topic has a deduplication window. Every replica
-//! indexes its own committed log in the background, so a new leader can answer at once. All
-//! partitions of a broker share one store, which is opened when the first record is indexed.
+//! A partition is indexed while its topic has `key.index`, or a queue of the topic has a
+//! deduplication window. Every replica indexes its own committed log in the background, so a new
+//! leader can answer at once. All partitions of a broker share one store, which is opened when the
+//! first record is indexed.
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `indexer` | the task of one partition, which follows its log and answers lookups |
-//! | `ids` | finds the ids in batches |
-//! | `rows` | the format of the rows, and the operations on them |
+//! | `indexer` | the task of one partition, which follows its log |
+//! | `step` | finds the ids and keys in batches |
+//! | `rows`, `keys` | the format of the rows, and the lookups |
+//! | `sweep` | deletes obsolete rows |
 //! | `store` | opens the store, and replaces it after a failure |
 //! | `fjall_map` | the store on disk |
 //!
@@ -16,32 +18,45 @@
 //!
 //! - The index holds only derived data. Deleting it loses nothing.
 //! - A partition's rows and its position in the log are written atomically.
-//! - Only the partition's task reads or writes its rows.
+//! - Only the partition's task writes its rows.
 //! - A lookup covers the log up to the offset that the caller names, or it fails.
+//! - Keys are indexed only below the last stable offset, and never from aborted transactions.
 
 mod fjall_map;
-mod ids;
 mod indexer;
+mod keys;
 mod rows;
+mod step;
 mod store;
+mod sweep;
+#[cfg(test)]
+mod tests;
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tidelog_state::metadata::Machine;
-use tidelog_types::{ErrorCode, Offset, RaftGroupId, Timestamp, TopicId};
+use tidelog_state::metadata::{Machine, TopicState};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::fjall_map::DiskMaps;
+pub(crate) use self::keys::{IndexKey, KeyRow};
+use self::rows::Position;
+pub(crate) use self::rows::Rows;
 use self::store::Store;
+pub(crate) use self::sweep::Removed;
 use crate::cluster::Cluster;
 use crate::tasks::Tasks;
-use crate::{Core, Error, limits};
+use crate::{Core, Error, MemoryMap, limits};
 
 /// How long a lookup waits for the index to catch up with the log.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a lookup waits for open transactions, and how often it looks.
+const TRANSACTION_WAIT: Duration = Duration::from_secs(3);
+const TRANSACTION_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How often the broker looks for new replicas to index.
 const SUPERVISION_INTERVAL: Duration = Duration::from_secs(2);
@@ -57,28 +72,66 @@ pub(crate) struct Index {
     indexers: Tasks<RaftGroupId, Lookup>,
 }
 
-/// A request to a partition's task.
-#[derive(Debug)]
-struct Lookup {
-    ids: Vec<Bytes>,
-    end: Offset,
-    since: Timestamp,
-    reply: oneshot::Sender<Result<Vec<Option<Offset>>, Error>>,
+/// What a partition's index holds.
+#[derive(Clone, Copy, Debug)]
+struct Scope {
+    /// How long ids are kept.
+    window: Duration,
+    has_keys: bool,
 }
 
-/// Returns, for each id, the offset of the newest record with that id that is not older than `since`.
-/// The search covers at least the records below `end`, which must be readable on this replica.
-pub(crate) async fn find_ids(
+/// Asks a partition's task to index the log up to `end`.
+#[derive(Debug)]
+struct Lookup {
+    end: Offset,
+    reply: oneshot::Sender<Result<Position, Error>>,
+}
+
+/// Runs `read` on a partition's rows, once they cover the records below `end`. Those must be readable
+/// on this replica.
+pub(crate) async fn read<T: Send + 'static>(
     core: &Arc<Core>,
     cluster: &Arc<Cluster>,
     group: RaftGroupId,
-    ids: Vec<Bytes>,
     end: Offset,
-    since: Timestamp,
-) -> Result<Vec<Option<Offset>>, Error> {
+    read: impl FnOnce(&Rows<'_>) -> io::Result<T> + Send + 'static,
+) -> Result<T, Error> {
+    let has_keys = || scope(&cluster.machine(), group.topic).is_some_and(|it| it.has_keys);
+    if has_keys() {
+        wait_until_stable(cluster, group, end).await;
+    }
+    let position = reach(core, cluster, group, end).await?;
+    if position.has_keys != has_keys() {
+        return Err(unavailable("it is being rebuilt"));
+    } else if position.last_crc.is_none() {
+        return read(&Rows { map: &MemoryMap::default(), position }).map_err(unavailable);
+    }
+    let read = timeout(LOOKUP_TIMEOUT, store::with(core, move |map| position.read(map, read)));
+    let result = read.await.map_err(|_| unavailable("its store does not respond"))??;
+    result.ok_or_else(|| unavailable("it is being rebuilt"))
+}
+
+/// Waits a while for the transactions below `end`, because their keys cannot be indexed yet. Retrying
+/// with a newer `end` would never succeed on a partition whose transactions overlap.
+async fn wait_until_stable(cluster: &Cluster, group: RaftGroupId, end: Offset) {
+    let Some(partition) = cluster.hosted.find(group).and_then(|it| it.partition().cloned()) else {
+        return;
+    };
+    let deadline = Instant::now() + TRANSACTION_WAIT;
+    while partition.last_stable_offset(&partition.watermarks()) < end && Instant::now() < deadline {
+        sleep(TRANSACTION_POLL_INTERVAL).await;
+    }
+}
+
+async fn reach(
+    core: &Arc<Core>,
+    cluster: &Arc<Cluster>,
+    group: RaftGroupId,
+    end: Offset,
+) -> Result<Position, Error> {
     let (reply, response) = oneshot::channel();
     let lookup = async {
-        indexer(core, cluster, group).send(Lookup { ids, end, since, reply }).await.ok()?;
+        indexer(core, cluster, group).send(Lookup { end, reply }).await.ok()?;
         response.await.ok()
     };
     match timeout(LOOKUP_TIMEOUT, lookup).await {
@@ -87,13 +140,21 @@ pub(crate) async fn find_ids(
     }
 }
 
+/// Deletes the store, because a row does not match its record. Returns the error for the reader.
+pub(crate) async fn discard(core: &Core, offset: Offset) -> Error {
+    let cause = format!("the row of offset {offset} does not match its record");
+    let failed = store::with(core, |_| Err::<std::convert::Infallible, _>(io::Error::other(cause)));
+    let Err(error) = failed.await;
+    error
+}
+
 /// Keeps a task running for each indexed replica. Never completes.
 pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
     let follow = async {
         loop {
             let machine = cluster.machine();
             for replica in cluster.hosted.all() {
-                if window(&machine, replica.group.topic).is_some() {
+                if scope(&machine, replica.group.topic).is_some() {
                     indexer(&core, &cluster, replica.group);
                 }
             }
@@ -123,13 +184,15 @@ fn indexer(core: &Arc<Core>, cluster: &Arc<Cluster>, group: RaftGroupId) -> mpsc
     core.index.indexers.get_or_spawn(group, run)
 }
 
-/// How long the ids of a topic are kept: the longest window of its queues.
-fn window(machine: &Machine, topic: TopicId) -> Option<Duration> {
-    let windows = machine.queues().on_topic(topic).filter_map(|it| it.settings.dedup_window_ms);
-    windows.max().map(Duration::from_millis)
+/// What is indexed of a topic, if anything. Ids are kept for the longest window.
+fn scope(machine: &Machine, topic: TopicId) -> Option<Scope> {
+    let keys = machine.topic(topic).filter(|it| it.state == TopicState::Live)?.configs.key_config();
+    let queues = machine.queues().on_topic(topic).filter_map(|it| it.settings.dedup_window_ms);
+    let window = queues.map(Duration::from_millis).chain(keys.map(|it| it.dedup_window)).max()?;
+    Some(Scope { window, has_keys: keys.is_some() })
 }
 
 fn unavailable(reason: impl std::fmt::Display) -> Error {
-    let message = format!("the partition's index of ids is not available: {reason}");
+    let message = format!("the partition's index is not available: {reason}");
     Error::new(ErrorCode::OffsetNotAvailable, message).with_retry_after(limits::RETRY_AFTER)
 }

@@ -270,11 +270,41 @@ pub const HELD_RENEWAL: Duration = Duration::from_secs(3);
 /// The most delayed records of a queue in one partition. The rest of its table is left for leases.
 pub const DELAYED_RECORDS_MAX: u64 = 50_000;
 
-/// The longest id by which a queue recognizes a repeated record, in bytes.
+/// The longest id by which a repeated record or append is recognized, in bytes.
 pub const RECORD_ID_BYTES_MAX: usize = 512;
 
 /// The size of the record index's cache, in bytes.
 pub const INDEX_CACHE_BYTES: u64 = 64 << 20;
+
+/// The most concurrent `KeyService` calls.
+pub const KEY_CALLS_MAX: usize = 1_024;
+
+/// How many of them may wait for a consumer group.
+pub const GROUP_WAITS_MAX: usize = 512;
+
+/// The size at which a page of `History` or `Scan` ends, in bytes.
+pub const KEY_PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// The most partitions of one `Watch`.
+pub const WATCH_PARTITIONS_MAX: usize = 1_000;
+
+/// The most concurrent `TraceEvent` calls.
+pub const TRACE_CALLS_MAX: usize = 4;
+
+/// The most events that `TraceEvent` returns.
+pub const TRACE_EVENTS_MAX: usize = 1_000;
+
+/// The most concurrent calls that register, look up or check a schema.
+pub const SCHEMA_CALLS_MAX: usize = 256;
+
+/// The most schemas that one schema refers to, directly or not.
+pub const SCHEMA_DEPENDENCIES_MAX: usize = 100;
+
+/// The most bytes of those schemas.
+pub const SCHEMA_DEPENDENCY_BYTES_MAX: usize = 2 << 20;
+
+/// The most bytes of schema text that a broker keeps parsed.
+pub const PARSED_SCHEMA_BYTES_MAX: usize = 8 << 20;
 
 /// The largest AMQP message body, in bytes.
 pub const AMQP_BODY_BYTES_MAX: usize = 4 << 20;

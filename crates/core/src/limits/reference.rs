@@ -9,8 +9,10 @@ use super::memory::{
 };
 use super::*;
 use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
+use tidelog_schema::DEPTH_MAX;
 use tidelog_state::metadata::{
-    ACLS_MAX, BINDINGS_MAX, EXCHANGES_MAX, QUEUES_MAX, QUOTAS_MAX, TOKENS_MAX, USERS_MAX,
+    ACLS_MAX, BINDINGS_MAX, EXCHANGES_MAX, QUEUES_MAX, QUOTAS_MAX, SCHEMAS_BYTES_MAX, SUBJECTS_MAX,
+    TOKENS_MAX, USERS_MAX, VERSIONS_MAX,
 };
 use tidelog_state::partition::OPEN_TRANSACTIONS_MAX;
 use tidelog_state::queue::{
@@ -18,6 +20,7 @@ use tidelog_state::queue::{
 };
 use tidelog_state::transaction::{IDS_MAX, PARTICIPANTS_MAX};
 use tidelog_types::batch::{HEADERS_MAX, RECORDS_MAX};
+use tidelog_types::schema::SCHEMA_BYTES_MAX;
 
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 
@@ -403,6 +406,44 @@ fn rows() -> Vec<Row> {
             QUEUE_CONSUMERS_MAX.to_string(),
             "`RESOURCE_EXHAUSTED`",
         ),
+        row("concurrent `KeyService` calls", KEY_CALLS_MAX.to_string(), "`RESOURCE_EXHAUSTED`"),
+        row(
+            "those of them that wait for a consumer group",
+            GROUP_WAITS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`",
+        ),
+        row(
+            "size of a page of `History` or `Scan`",
+            size(KEY_PAGE_BYTES_MAX),
+            "the rest comes with the next page",
+        ),
+        row("partitions of one `Watch`", WATCH_PARTITIONS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("concurrent `TraceEvent` calls", TRACE_CALLS_MAX.to_string(), "`RESOURCE_EXHAUSTED`"),
+        row(
+            "events in a causal tree",
+            TRACE_EVENTS_MAX.to_string(),
+            "the tree is reported as incomplete",
+        ),
+        row("size of a schema", size(SCHEMA_BYTES_MAX), "`INVALID_SCHEMA`"),
+        row(
+            "nesting of a schema (half of it for Protobuf)",
+            DEPTH_MAX.to_string(),
+            "`INVALID_SCHEMA`",
+        ),
+        row(
+            "schemas that one schema refers to, directly or not",
+            SCHEMA_DEPENDENCIES_MAX.to_string(),
+            "`INVALID_SCHEMA`",
+        ),
+        row("total size of those schemas", size(SCHEMA_DEPENDENCY_BYTES_MAX), "`INVALID_SCHEMA`"),
+        row("size of all schemas in a cluster", size(SCHEMAS_BYTES_MAX), "`INVALID_SCHEMA`"),
+        row("subjects in a cluster", SUBJECTS_MAX.to_string(), "`INVALID_SCHEMA`"),
+        row("versions of a subject", VERSIONS_MAX.to_string(), "`INVALID_SCHEMA`"),
+        row(
+            "concurrent calls that register or check a schema",
+            SCHEMA_CALLS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`",
+        ),
         row(
             "size of a Kafka request, unless `limits.receive_bytes` is lower",
             size(KAFKA_REQUEST_BYTES_MAX),
@@ -525,8 +566,9 @@ These limits bound a broker's memory. The maximum is the sum of:
 With the defaults and no replicas the sum is {}. Most of that is reached only if all connections fill their
 windows at once. The metric `tidelog_memory_bytes_max` reports the sum for the effective configuration.
 If a topic allows larger batches than the default, add one such batch per fetch stream. Queues add
-up to 400 bytes per leased, delayed or held-back record, and 256MiB for the index of ids if any queue has a
-deduplication window. Traffic between brokers is not included, because clients have no access to the internal listener.
+up to 400 bytes per leased, delayed or held-back record. The index adds 256MiB, whatever the number of keys,
+if any topic has `key.index` or any queue has a deduplication window. Registered schemas add their size,
+and the parsed form of at most 8MiB of them. Traffic between brokers is not included, because clients have no access to the internal listener.
 
 ## Open files
 

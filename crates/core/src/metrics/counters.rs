@@ -131,6 +131,10 @@ pub(crate) struct Counters {
     pub(crate) scrub_calls: Arc<Gauge>,
     /// In-flight `ProduceRecords` and `FetchRecords` calls.
     pub(crate) records_calls: Arc<Gauge>,
+    pub(crate) key_calls: Arc<Gauge>,
+    pub(crate) group_waits: Arc<Gauge>,
+    pub(crate) trace_calls: Arc<Gauge>,
+    pub(crate) schema_calls: Arc<Gauge>,
     /// In-flight calls of the group service.
     pub(crate) group_calls: Arc<Gauge>,
     /// Subscriptions that are open.

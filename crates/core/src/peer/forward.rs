@@ -46,6 +46,10 @@ rpcs! {
     ProduceRecordsRequest -> ProduceRecordsResponse, "LogService/ProduceRecords";
     FetchRecordsRequest -> FetchRecordsResponse, "LogService/FetchRecords", |it| it.max_wait_ms > 0;
     ListOffsetsRequest -> ListOffsetsResponse, "LogService/ListOffsets";
+    KeyAppendRequest -> KeyAppendResponse, "KeyService/Append";
+    KeyGetRequest -> KeyGetResponse, "KeyService/Get";
+    KeyHistoryRequest -> KeyHistoryResponse, "KeyService/History";
+    KeyScanRequest -> KeyScanResponse, "KeyService/Scan";
     HeartbeatRequest -> HeartbeatResponse, "GroupService/Heartbeat", |it| it.max_wait_ms > 0;
     LeaveGroupRequest -> LeaveGroupResponse, "GroupService/LeaveGroup";
     CommitOffsetsRequest -> CommitOffsetsResponse, "GroupService/CommitOffsets";

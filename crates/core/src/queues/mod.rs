@@ -39,6 +39,7 @@ pub(crate) use self::names::{exchange_resource, group_name, topic_name};
 pub(crate) use self::owners::{OwnerGuard, delete_orphans};
 pub use self::relay::credit::Credit;
 pub use self::relay::holder::{Held, Holder};
+pub(crate) use self::relay::publisher::encode_batch;
 pub use self::relay::receive::ReceiveOptions;
 use crate::Error;
 pub use crate::api::queues::{

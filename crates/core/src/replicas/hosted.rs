@@ -7,6 +7,7 @@ use tidelog_raft::{
     Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, ReadPause, Role,
     Target, Throttle, TransferError,
 };
+use tidelog_state::metadata::ContentRules;
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{NodeId, RaftGroupId, Term, TopicName};
 use tokio::sync::watch;
@@ -47,6 +48,10 @@ pub(crate) struct BatchRules {
     pub(crate) timestamp_before_max_ms: Option<i64>,
     /// How far a timestamp may be ahead of the leader's clock, if there is a limit.
     pub(crate) timestamp_after_max_ms: Option<i64>,
+    /// Whether only conditional appends may write.
+    pub(crate) is_versioned: bool,
+    /// What the topic requires of the contents of its records.
+    pub(crate) content: Option<ContentRules>,
 }
 
 /// Whether a replica participates in its Raft group.

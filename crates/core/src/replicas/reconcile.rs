@@ -186,6 +186,8 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
                 log_append_time: timestamps.log_append_time,
                 timestamp_before_max_ms: timestamps.before_max_ms,
                 timestamp_after_max_ms: timestamps.after_max_ms,
+                is_versioned: topic.configs.is_versioned(),
+                content: topic.configs.content_rules(),
             },
             bootstrap: bootstrap(partition, cluster.me),
         });

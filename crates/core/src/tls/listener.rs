@@ -96,7 +96,11 @@ impl TlsListener {
             Endpoint::Client => settings.listener.client.clone(),
             Endpoint::Http => settings.listener.http.clone(),
             Endpoint::Kafka => settings.kafka.listener()?,
-            Endpoint::Internal | Endpoint::Amqp | Endpoint::Sqs | Endpoint::Console => return None,
+            Endpoint::Internal
+            | Endpoint::Amqp
+            | Endpoint::Sqs
+            | Endpoint::Console
+            | Endpoint::Registry => return None,
         };
         let host = listener.advertised.unwrap_or(listener.bind).host;
         (!self.certificate().is_valid_for(&host)).then_some(host)

@@ -93,6 +93,7 @@ impl Tls {
                     Endpoint::Amqp,
                     Endpoint::Sqs,
                     Endpoint::Console,
+                    Endpoint::Registry,
                 ][..],
                 clients as usize,
             ),

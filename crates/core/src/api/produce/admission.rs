@@ -9,14 +9,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tidelog_proto::v1::Error;
+use tidelog_state::metadata::ContentRules;
 use tidelog_types::batch::{self, Batch, BatchError, Codec, Info, Rules};
 use tidelog_types::transaction::{ProducerIdentity, TransactionNumber};
-use tidelog_types::{ErrorCode, FeatureLevel, RaftGroupId, Term, Timestamp, TransactionalId};
+use tidelog_types::{
+    ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, TransactionalId,
+};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::InTransaction;
 use super::errors::invalid_batch;
+use crate::api::schemas::validation;
 use crate::api::{Session, exhausted, task_failed};
 use crate::cluster::Cluster;
 use crate::coordinator::transactions::Enlistment;
@@ -37,9 +41,23 @@ pub(super) struct Reserved {
     pub(super) transaction: Option<(TransactionalId, Enlistment)>,
     /// The producer in the batch's header, which is not verified yet.
     pub(super) producer: Option<ProducerIdentity>,
+    /// The offset at which the batch must start, if its writer depends on that.
+    pub(super) base_offset: Option<Offset>,
+    /// What the topic requires of the records, unless they are checked already.
+    content: Option<ContentRules>,
     batch: Bytes,
     codec: Codec,
     rules: Rules,
+}
+
+/// The source of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Writer<'a> {
+    /// A producer, perhaps in a transaction.
+    Producer(Option<InTransaction<'a>>),
+    /// The gate for conditional appends, which has checked the records. It may name the offset at which
+    /// they must start.
+    Gate(Option<Offset>),
 }
 
 /// A batch that is ready to be queued at its partition.
@@ -57,12 +75,20 @@ impl Reserved {
         cluster: Arc<Cluster>,
         group: RaftGroupId,
         batch: Bytes,
-        transaction: Option<InTransaction<'_>>,
+        writer: Writer<'_>,
         deadline: Instant,
     ) -> Result<Self, Error> {
-        let transaction = transaction.map(|it| it.authorize(session)).transpose()?;
+        let transaction = match writer {
+            Writer::Producer(Some(transaction)) => Some(transaction.authorize(session)?),
+            _ => None,
+        };
         let (replica, leadership) = cluster.serving(group)?;
         let topic_rules = replica.batch_rules();
+        let (base_offset, content) = match writer {
+            Writer::Gate(base_offset) => (base_offset, None),
+            Writer::Producer(_) if topic_rules.is_versioned => return Err(versioned(&replica)),
+            Writer::Producer(_) => (None, topic_rules.content),
+        };
         if transaction.is_some() && !topic_rules.is_durable {
             let message = format!(
                 "topic {} has durability=replicated, but transactions need fsync",
@@ -102,6 +128,8 @@ impl Reserved {
             deadline,
             transaction,
             producer,
+            base_offset,
+            content,
             batch,
             codec,
             rules,
@@ -111,12 +139,20 @@ impl Reserved {
     /// Validates the batch, and asks the coordinator if the batch would open a transaction.
     pub(super) async fn prepare(&self, session: &Session) -> Result<Prepared, Error> {
         let batch = self.validate(session).await?;
+        if let Some(rules) = self.content {
+            let (core, topic) = (&session.core, &self.replica.topic);
+            // Box the future, which would otherwise enlarge that of every compressed batch.
+            let records = batch.as_bytes();
+            Box::pin(validation::check(core, &self.cluster, topic, rules, records, self.deadline))
+                .await?;
+        }
         Ok(Prepared { batch, number: self.enlist(session).await? })
     }
 
     /// Like [`Reserved::prepare`], but returns `None` if that would have to wait.
     pub(super) fn prepare_now(&self) -> Option<Result<Prepared, Error>> {
-        let must_wait = self.is_compressed() || self.opening_producer().is_some();
+        let must_wait =
+            self.is_compressed() || self.content.is_some() || self.opening_producer().is_some();
         (!must_wait)
             .then(|| self.validate_uncompressed().map(|batch| Prepared { batch, number: None }))
     }
@@ -186,6 +222,15 @@ impl Reserved {
         });
         validated.await.map_err(task_failed)
     }
+}
+
+fn versioned(replica: &Replica) -> Error {
+    let message = format!(
+        "topic {} has key.versions, so producers cannot write to it: use KeyService.Append or \
+         `tidelog key append`",
+        replica.topic
+    );
+    Error::new(ErrorCode::InvalidRecord, message)
 }
 
 /// Builds the rules for validating a batch. In a compacted topic, the decompressed size is limited

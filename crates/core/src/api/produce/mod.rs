@@ -22,6 +22,7 @@ use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, ProducerEpoch, RaftGroupId, Term, Timestamp, failpoint};
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout_at};
 
+pub(super) use self::admission::Writer;
 use self::admission::{Prepared, Reserved};
 use self::errors::append_error;
 pub(crate) use self::errors::invalid_batch;
@@ -148,7 +149,8 @@ impl Appender {
             return Err(Rejected::Unknown { cluster, topic, partition: at.partition, topic_id });
         };
         let bytes = batch.len();
-        let reserved = Reserved::new(session, cluster, group, batch, transaction, deadline)?;
+        let writer = Writer::Producer(transaction);
+        let reserved = Reserved::new(session, cluster, group, batch, writer, deadline)?;
         let admitted = self.validations.admit(session, reserved)?;
         session.charge(QuotaKey::ProduceRate, bytes);
         Ok(admitted)
@@ -245,8 +247,19 @@ pub(crate) async fn append(
     transaction: Option<InTransaction<'_>>,
     deadline: Instant,
 ) -> Result<Appended, Error> {
-    let reserved =
-        Reserved::new(session, Arc::clone(cluster), group, batch, transaction, deadline)?;
+    append_as(session, cluster, group, batch, Writer::Producer(transaction), deadline).await
+}
+
+/// Like [`append`], for any kind of writer.
+pub(super) async fn append_as(
+    session: &Session,
+    cluster: &Arc<Cluster>,
+    group: RaftGroupId,
+    batch: Bytes,
+    writer: Writer<'_>,
+    deadline: Instant,
+) -> Result<Appended, Error> {
+    let reserved = Reserved::new(session, Arc::clone(cluster), group, batch, writer, deadline)?;
     let batch = reserved.prepare(session).await?;
     Ok(QueuedBatch::enqueue(session, reserved, batch)?.outcome(session).await?.appended)
 }
@@ -268,16 +281,18 @@ fn apply_rate_limit(replica: &Replica, bytes: usize) -> Result<Option<Instant>, 
 impl QueuedBatch {
     /// Queues a validated batch at its partition. The order of the calls is the order in the log.
     fn enqueue(session: &Session, reserved: Reserved, prepared: Prepared) -> Result<Self, Error> {
-        let Reserved { cluster, replica, term, memory, deadline, transaction, .. } = reserved;
+        let Reserved { cluster, replica, term, memory, deadline, transaction, base_offset, .. } =
+            reserved;
         let Prepared { batch, number } = prepared;
         let partition = replica.partition().ok_or_else(|| cluster.not_leader(replica.group))?;
         let timestamp_type = batch.view().timestamp_type();
         let (info, batch) = (batch.info(), batch.into_bytes());
         let ack_at = apply_rate_limit(&replica, batch.len());
         let ack_at = ack_at.inspect_err(|_| session.core.counters.produce_throttled.add(1))?;
-        let pending = match transaction {
-            Some(_) => partition.enqueue_transactional(batch, info, number, memory),
-            None => partition.enqueue(batch, info, memory),
+        let pending = match (transaction, base_offset) {
+            (Some(_), _) => partition.enqueue_transactional(batch, info, number, memory),
+            (None, Some(base_offset)) => partition.enqueue_at(base_offset, batch, info, memory),
+            (None, None) => partition.enqueue(batch, info, memory),
         };
         let pending =
             pending.map_err(|err| propose_error(session, &cluster, replica.group, &err))?;

@@ -10,22 +10,27 @@ use std::time::Duration;
 use tidelog_types::{BrokerId, ErrorCode, Kind, RaftGroupId};
 use tokio::time::Instant;
 
-pub(super) use self::read::{Fetched, fetch};
+pub(crate) use self::read::record_bytes;
+pub(super) use self::read::{Fetched, fetch, record_to_proto};
 pub(super) use self::write::produce;
 use crate::cluster::Cluster;
 use crate::{Error, Session};
 
 /// The delay before looking up the partition's leader again.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The broker to forward a call to: the partition's leader. Returns `None` if the leader is unknown
 /// or is this broker, or if the call may not be forwarded.
-fn remote_leader(session: &Session, cluster: &Cluster, group: RaftGroupId) -> Option<BrokerId> {
+pub(super) fn remote_leader(
+    session: &Session,
+    cluster: &Cluster,
+    group: RaftGroupId,
+) -> Option<BrokerId> {
     let (leader, _) = cluster.leader_of(group)?;
     (leader != cluster.me && session.may_forward()).then_some(leader.broker)
 }
 
-fn may_retry(session: &Session, error: &Error, until: Instant) -> bool {
+pub(super) fn may_retry(session: &Session, error: &Error, until: Instant) -> bool {
     // Don't retry if this broker could not reach a new leader, because the call would only stall
     // until its deadline. That is so in two cases: a call that was forwarded here may not be
     // forwarded again, and a stopping broker no longer learns of new leaders.

@@ -222,7 +222,7 @@ fn decode(
 /// The memory that a record takes in a response, including per-record and per-header overhead. This
 /// is always more than the record's encoded size, so limiting a response's memory also limits its
 /// encoded size.
-fn record_bytes(record: &batch::Record) -> usize {
+pub(crate) fn record_bytes(record: &batch::Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
     let header = |header: &batch::Header| {
         size_of::<RecordHeader>() + header.name.len() + length(&header.value)
@@ -233,7 +233,7 @@ fn record_bytes(record: &batch::Record) -> usize {
 
 /// Copies a record into its protobuf message. Sharing the batch's buffer would keep the whole
 /// decompressed batch in memory until the client has read the response.
-fn record_to_proto(record: batch::Record) -> FetchedRecord {
+pub(crate) fn record_to_proto(record: batch::Record) -> FetchedRecord {
     let own = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
     let header = |header: batch::Header| RecordHeader {
         name: header.name.as_str().to_owned(),

@@ -29,7 +29,8 @@ impl Session {
         let trim = |item| {
             let cluster = &cluster;
             async move {
-                let trimmed = timeout_at(deadline, self.trim_partition(cluster, item)).await;
+                let trimmed =
+                    timeout_at(deadline, self.trim_partition(cluster, item, request.force)).await;
                 let message = "the trim timed out and may or may not have taken effect";
                 let trimmed = trimmed
                     .unwrap_or_else(|_| Err(Error::new(ErrorCode::RequestTimedOut, message)));
@@ -47,9 +48,19 @@ impl Session {
         &self,
         cluster: &Cluster,
         item: &TrimPartitionsItem,
+        force: bool,
     ) -> Result<Offset, Error> {
         self.authorize(Operation::Delete, Resource::Topic(&item.topic))?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
+        if !force
+            && cluster.machine().topic(group.topic).is_some_and(|it| it.configs.is_versioned())
+        {
+            return Err(invalid(format!(
+                "topic {} has key.versions, and a key that loses all its records starts again at \
+                 version 1: to trim it anyway, use `tidelog topic trim --force`",
+                item.topic
+            )));
+        }
         let (_, partition) = serving(cluster, group, None)?;
         let (name, number) = (&item.topic, item.partition);
         let before = partition.watermarks().progress;

@@ -30,6 +30,17 @@ pub trait Map: Send + Sync + fmt::Debug {
     /// Fails if the map is corrupt or the disk fails.
     fn page(&self, prefix: &[u8], after: &[u8], count: usize) -> io::Result<Vec<Pair>>;
 
+    /// Returns up to `count` pairs, in reverse key order, whose keys start with `prefix` and sort
+    /// before `before`. `before` must be longer than `prefix`, and start with it. By default, this
+    /// reads all pairs with the prefix.
+    ///
+    /// # Errors
+    /// Fails if the map is corrupt or the disk fails.
+    fn page_back(&self, prefix: &[u8], before: &[u8], count: usize) -> io::Result<Vec<Pair>> {
+        let pairs = self.page(prefix, &[], usize::MAX)?.into_iter().rev();
+        Ok(pairs.filter(|(key, _)| **key < *before).take(count).collect())
+    }
+
     /// Applies the changes atomically.
     ///
     /// # Errors
@@ -132,6 +143,10 @@ pub(crate) fn check_map(map: &dyn Map) {
     assert_eq!(keys("a/", "a/2", 9), ["a/3"]);
     assert_eq!(keys("a/", "", 1), ["a/2"]);
     assert_eq!(keys("b/", "", 9), ["b/1"]);
+    assert_eq!(keys("a/", "b", 9), [""; 0]);
+    let back = |before: &[u8], count| map.page_back(b"a/", before, count).unwrap();
+    assert_eq!(back(b"a/9", 1), [(b"a/3".to_vec(), b"w".to_vec())]);
+    assert_eq!(back(b"a/3", 9), [(b"a/2".to_vec(), b"y".to_vec())]);
     assert_eq!(map.find(b"a/2").unwrap().as_deref(), Some(&b"y"[..]));
     assert_eq!(map.find(b"a/1").unwrap(), None);
 }

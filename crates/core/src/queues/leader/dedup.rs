@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::{Context, Reply};
-use crate::api::position::fresh_view;
+use crate::api::position::{fresh_view, wait_until_readable};
 use crate::api::produce;
 use crate::queues::relay::publisher::encode_batch;
 use crate::queues::{QueueId, deleted, header, interrupted};
@@ -88,10 +88,12 @@ impl Gate {
         let records = records.into_iter().map(Record::decode).collect::<Result<Vec<_>, _>>();
         let records = records.map_err(|err| invalid(err.to_string()))?;
         let id = |record: &Record| header(record, queue::ID).cloned().unwrap_or_default();
-        let (ids, group) = (records.iter().map(id).collect(), cx.partition.group());
+        let (ids, group) = (Vec::from_iter(records.iter().map(id)), cx.partition.group());
         let since = Timestamp(now.0.saturating_sub_unsigned(window_ms));
         let (term, end) = self.decided_end(cx).await?;
-        let found = index::find_ids(&cx.core, &cx.cluster, group, ids, end, since).await?;
+        let find =
+            move |rows: &index::Rows<'_>| ids.iter().map(|id| rows.find_id(id, since)).collect();
+        let found: Vec<_> = index::read(&cx.core, &cx.cluster, group, end, find).await?;
         // For each record: the offset of its id, or the position of its id in the new batch.
         let (mut places, mut new, mut new_ids) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (record, found) in records.into_iter().zip(found) {
@@ -121,12 +123,7 @@ impl Gate {
             fresh_view(&cx.core.own_session(), &cx.cluster, &cx.partition).await?;
         }
         let end = cx.partition.watermarks().progress.high_watermark;
-        let mut watermarks = cx.partition.watch_watermarks();
-        let is_written = async { watermarks.wait_for(|now| now.readable >= end).await.is_ok() };
-        match timeout(limits::LINEARIZE_TIMEOUT, is_written).await {
-            Ok(true) => Ok((term, end)),
-            _ => Err(interrupted()),
-        }
+        wait_until_readable(&cx.partition, end).await.map(|()| (term, end))
     }
 }
 

@@ -9,7 +9,7 @@ use prost::Message;
 use tidelog_proto::v1::{Record, RecordHeader};
 use tidelog_raft::ReadPause;
 use tidelog_state::queue::RecordInfo;
-use tidelog_types::batch::{self, BatchError, BatchKind, Codec, Info, SharedBatch};
+use tidelog_types::batch::{self, BatchError, BatchKind, SharedBatch};
 use tidelog_types::partitioner::murmur2;
 use tidelog_types::{ErrorCode, Offset, Timestamp, queue};
 use tokio::time::Instant;
@@ -193,9 +193,9 @@ async fn decode(
     start: Offset,
     end: Offset,
 ) -> Result<(Vec<Stored>, Offset), Error> {
+    let is_plain = !batches.iter().any(SharedBatch::is_compressed);
     let batches: Vec<_> = batches.into_iter().map(SharedBatch::into_bytes).collect();
-    let is_plain = |batch: &Bytes| Info::read(batch).is_ok_and(|info| info.codec == Codec::None);
-    let decoded = if batches.iter().all(is_plain) {
+    let decoded = if is_plain {
         decode_now(&batches, start, end)
     } else {
         let slot = Arc::clone(&cx.core.decompression_slots).acquire_owned().await;

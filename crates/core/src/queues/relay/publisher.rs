@@ -302,7 +302,7 @@ fn fail(records: impl IntoIterator<Item = Outgoing>, error: &Error) {
     records.into_iter().for_each(|outgoing| drop(outgoing.reply.send(Err(error.clone()))));
 }
 
-pub(in crate::queues) fn encode_batch<'a>(
+pub(crate) fn encode_batch<'a>(
     records: impl Iterator<Item = &'a Record>,
     sequence: Option<Sequence>,
     now: Timestamp,

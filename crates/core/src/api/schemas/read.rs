@@ -1,0 +1,206 @@
+//! Finds subjects, versions and schemas.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt};
+use tidelog_schema::Schema;
+use tidelog_state::metadata::{SchemaTables, StoredSchema, SubjectSettings};
+use tidelog_types::schema::{Compatibility, RegistryMode, SchemaId};
+
+use super::error::{subject_not_found, version_not_found};
+use super::{Problem, Registry, RegistryError, Response, Version, parsed};
+use crate::auth::{Operation, Resource};
+
+/// Whether a read includes soft-deleted versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Deleted {
+    /// It does not.
+    Hidden,
+    /// It does.
+    Included,
+}
+
+impl Registry<'_> {
+    /// All versions of the subjects that start with `prefix` and that the caller may describe.
+    pub fn list<'a>(&'a self, prefix: &'a str, deleted: Deleted) -> Response<'a, Vec<Version>> {
+        Box::pin(self.read(move |tables| {
+            let names = tables.subjects_after("").map(|(name, _)| name);
+            let names = names.filter(|name| name.starts_with(prefix) && self.may_describe(name));
+            Ok(names.flat_map(|name| versions(tables, name, deleted)).collect())
+        }))
+    }
+
+    /// The versions of a subject, oldest first. There is at least one.
+    pub fn versions<'a>(
+        &'a self,
+        subject: &'a str,
+        deleted: Deleted,
+    ) -> Response<'a, Vec<Version>> {
+        Box::pin(async move {
+            self.authorize(Operation::Describe, subject)?;
+            self.read(|tables| existing_versions(tables, subject, deleted)).await
+        })
+    }
+
+    /// One version of a subject, or the latest for `None`.
+    pub fn version<'a>(
+        &'a self,
+        subject: &'a str,
+        number: Option<u32>,
+        deleted: Deleted,
+    ) -> Response<'a, Version> {
+        Box::pin(async move {
+            self.authorize(Operation::Describe, subject)?;
+            self.read(|tables| version(tables, subject, number, deleted)).await
+        })
+    }
+
+    /// The versions that have a schema and that the caller may describe, including the soft-deleted
+    /// ones. There is at least one.
+    pub fn uses(&self, id: SchemaId) -> Response<'_, Vec<Version>> {
+        Box::pin(async move {
+            // A schema never changes, so this broker's copy serves consumers without the controller.
+            match self.uses_in(&*self.tables()?, id) {
+                Err(_) => self.uses_in(&*self.fresh_tables().await?, id),
+                found => found,
+            }
+        })
+    }
+
+    /// Like [`Registry::uses`], for a schema's GUID.
+    pub fn uses_of_guid(&self, guid: u128) -> Response<'_, Vec<Version>> {
+        Box::pin(self.read(move |tables| {
+            let found = tables.schemas().find(|(_, schema)| schema.guid == guid);
+            let missing = || Problem::SchemaNotFound.because("no schema has this GUID");
+            self.uses_in(tables, found.ok_or_else(missing)?.0)
+        }))
+    }
+
+    fn uses_in(&self, tables: &SchemaTables, id: SchemaId) -> Result<Vec<Version>, RegistryError> {
+        let missing = || Problem::SchemaNotFound.because(format!("no schema has the id {id}"));
+        let (schema, mut uses) = (tables.schema(id).ok_or_else(missing)?, Vec::new());
+        for (subject, number, it) in tables.uses(id).filter(|it| self.may_describe(it.0)) {
+            let (subject, schema) = (subject.to_owned(), Arc::clone(schema));
+            uses.push(Version { subject, number, is_deleted: it.is_deleted, id, schema });
+        }
+        // The caller did not name a subject, so the error must not name one either.
+        let Some(first) = uses.first() else {
+            let message =
+                format!("not authorized: the caller may describe no subject that has schema {id}");
+            return Err(crate::Error::new(
+                tidelog_types::ErrorCode::TopicAuthorizationFailed,
+                message,
+            )
+            .into());
+        };
+        self.authorize(Operation::Describe, &first.subject)?;
+        Ok(uses)
+    }
+
+    /// The ids of the schemas that refer to a version, as far as the caller may describe them.
+    pub fn referring_to(&self, version: &Version) -> Result<Vec<SchemaId>, RegistryError> {
+        let tables = self.tables()?;
+        let is_visible = |id: &_| {
+            tables.uses(*id).any(|(name, _, it)| !it.is_deleted && self.may_describe(name))
+        };
+        Ok(tables.referring_to(&version.subject, version.number).filter(is_visible).collect())
+    }
+
+    /// The settings that are set for a subject, or the defaults for `None`, and the effective ones.
+    pub fn settings<'a>(
+        &'a self,
+        subject: Option<&'a str>,
+    ) -> Response<'a, (SubjectSettings, Compatibility, RegistryMode)> {
+        Box::pin(async move {
+            match subject {
+                Some(subject) => self.authorize(Operation::Describe, subject)?,
+                None => self.session.authorize(Operation::DescribeConfigs, Resource::Cluster)?,
+            }
+            self.read(|it| Ok((it.settings(subject), it.compatibility(subject), it.mode(subject))))
+                .await
+        })
+    }
+
+    /// The effective settings, for a caller that changes them and need not be allowed to describe.
+    pub fn settings_to_change<'a>(
+        &'a self,
+        subject: Option<&'a str>,
+    ) -> Response<'a, (Compatibility, RegistryMode)> {
+        Box::pin(async move {
+            match subject {
+                Some(subject) => self.authorize(Operation::AlterConfigs, subject)?,
+                None => self.session.authorize(Operation::AlterConfigs, Resource::Cluster)?,
+            }
+            self.read(|it| Ok((it.compatibility(subject), it.mode(subject)))).await
+        })
+    }
+
+    /// Decodes a key or a value as JSON. Returns `None` unless it conforms to a schema that this broker
+    /// knows and the caller may describe.
+    pub fn decode<'a>(&'a self, bytes: &'a Bytes) -> BoxFuture<'a, Option<(Version, String)>> {
+        Box::pin(async move {
+            let (id, payload) = SchemaId::split_prefix(bytes)?;
+            let version = self.uses_in(&*self.tables().ok()?, id).ok()?.swap_remove(0);
+            let payload = bytes.slice_ref(payload);
+            let json = self.with_parsed(&version.schema, move |schema| schema.decode(&payload));
+            let json = json.await.ok()?.ok()?;
+            Some((version, json))
+        })
+    }
+
+    /// Waits until this broker has all earlier changes, if the controller can be reached.
+    pub fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.fresh_tables().map(drop))
+    }
+
+    /// Runs `work` on a parsed schema, on a thread where it may take long.
+    pub fn with_parsed<'a, T: Send + 'static>(
+        &'a self,
+        schema: &'a Arc<StoredSchema>,
+        work: impl FnOnce(&Schema) -> T + Send + 'static,
+    ) -> Response<'a, T> {
+        let schema = Arc::clone(schema);
+        Box::pin(async move {
+            let tables = self.tables()?;
+            parsed::run(&self.session.core, move |cache| Ok(work(&*cache.get(&tables, &schema)?)))
+                .await
+        })
+    }
+}
+
+pub(super) fn versions(tables: &SchemaTables, subject: &str, deleted: Deleted) -> Vec<Version> {
+    let all = tables.subject(subject).into_iter().flat_map(|it| &it.versions);
+    let shown = all.filter(|(_, it)| deleted == Deleted::Included || !it.is_deleted);
+    shown
+        .map(|(number, it)| Version {
+            subject: subject.to_owned(),
+            number: *number,
+            is_deleted: it.is_deleted,
+            id: it.id,
+            schema: Arc::clone(tables.schema(it.id).expect("every version has a schema")),
+        })
+        .collect()
+}
+
+pub(super) fn existing_versions(
+    tables: &SchemaTables,
+    subject: &str,
+    deleted: Deleted,
+) -> Result<Vec<Version>, RegistryError> {
+    Some(versions(tables, subject, deleted))
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| subject_not_found(subject))
+}
+
+pub(super) fn version(
+    tables: &SchemaTables,
+    subject: &str,
+    number: Option<u32>,
+    deleted: Deleted,
+) -> Result<Version, RegistryError> {
+    let mut versions = existing_versions(tables, subject, deleted)?.into_iter();
+    let found = versions.rfind(|it| number.is_none_or(|number| it.number == number));
+    found.ok_or_else(|| version_not_found(subject, number.unwrap_or_default()))
+}
