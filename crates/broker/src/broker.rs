@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
 use crate::listener::{Acceptor, client_permits};
-use crate::{amqp, console, grpc, http, kafka, sqs};
+use crate::{amqp, console, grpc, http, kafka, registry, sqs};
 
 /// How often a stopping broker checks whether the client calls in progress have ended.
 const CALLS_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -318,6 +318,7 @@ async fn serve_optional(core: Arc<Core>, name: Endpoint, acceptor: Acceptor) {
             let tasks = sqs::MoveTasks::default();
             acceptor.serve_each(core, move |core, it| sqs::serve(core, tasks.clone(), it)).await;
         }
+        Endpoint::Registry => acceptor.serve_each(core, registry::serve).await,
         Endpoint::Console => console::serve(core, acceptor).await,
         _ => unreachable!("the {name} listener is not optional"),
     }

@@ -15,6 +15,7 @@
 //! | `amqp` | `amqp` | RabbitMQ clients; off by default |
 //! | `sqs` | `sqs` | Amazon SQS clients; off by default |
 //! | `console` | `console` | Browsers, and clients of the JSON API; off by default |
+//! | `registry` | `registry` | clients of Confluent's schema registry; off by default |
 //! | `internal` | `grpc` | other brokers: Raft, metadata commands and forwarded calls |
 //! | `http` | `http` | monitoring: `/metrics`, `/healthz` and `/readyz` |
 //!
@@ -33,6 +34,7 @@ mod http;
 mod kafka;
 mod listener;
 pub mod logging;
+mod registry;
 mod sqs;
 
 pub use broker::{Broker, Builder, ListenerAddress};
@@ -49,3 +51,4 @@ pub use tidelog_core::{
 
 #[doc(hidden)]
 pub use self::console::console_routes;
+pub use self::registry::registry_routes;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tidelog_amqp::{Properties, Table, Value};
 use tidelog_core::queues::{Death, EXCHANGE, Queue, ROUTING_KEY, deaths, header, text_header};
 use tidelog_proto::v1::{QueueDelivery, Record, RecordHeader};
-use tidelog_types::queue;
+use tidelog_types::{event, queue};
 
 use super::arguments::TTL_MS_MIN;
 use super::fault::Fault;
@@ -51,6 +51,8 @@ pub(super) fn to_record(
     if !exchange.is_empty() {
         add(EXCHANGE, exchange.to_owned().into());
     }
+    properties.message_id.iter().for_each(|id| add(event::AMQP_MESSAGE_ID, id.clone()));
+    properties.correlation_id.iter().for_each(|id| add(event::AMQP_CORRELATION_ID, id.clone()));
     add(ROUTING_KEY, routing_key.to_owned().into());
     add(PROPERTIES, encoded);
     Ok(Record { key: None, value: Some(body), headers, time_ms: None })

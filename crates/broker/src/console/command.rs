@@ -11,7 +11,7 @@ const ARGUMENT_BYTES_MAX: usize = 2_000;
 #[derive(Clone, Debug)]
 pub(super) struct Command {
     words: String,
-    subject: String,
+    arguments: Vec<String>,
     options: String,
 }
 
@@ -20,9 +20,15 @@ impl Command {
     pub(super) fn new(words: &str, subject: &str) -> Self {
         Self {
             words: format!("tidelog {words}"),
-            subject: subject.to_owned(),
+            arguments: vec![subject.to_owned()],
             options: String::new(),
         }
+    }
+
+    /// Adds a positional argument after the subject.
+    pub(super) fn argument(mut self, value: &str) -> Self {
+        self.arguments.push(value.to_owned());
+        self
     }
 
     /// Adds an option, unless its value is empty.
@@ -48,10 +54,11 @@ impl Command {
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { words, subject, options } = self;
-        match subject.starts_with('-') {
-            true => write!(f, "{words}{options} -- {}", quote(subject)),
-            false => write!(f, "{words} {}{options}", quote(subject)),
+        let Self { words, arguments, options } = self;
+        let quoted = Vec::from_iter(arguments.iter().map(|it| quote(it))).join(" ");
+        match arguments.iter().any(|it| it.starts_with('-')) {
+            true => write!(f, "{words}{options} -- {quoted}"),
+            false => write!(f, "{words} {quoted}{options}"),
         }
     }
 }

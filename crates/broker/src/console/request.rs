@@ -9,19 +9,18 @@ use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, SET_COOKIE, WWW_AUTHENTICA
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use bytes::Bytes;
-use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tidelog_auth::Credentials;
 use tidelog_core::auth::Principal;
 use tidelog_core::config::AuthorizationMode;
-use tidelog_core::{Error, Reservation, Session, exhausted, invalid, limits};
+use tidelog_core::{Error, Reservation, Session};
 use tidelog_types::{AUDIT_TOPIC, ErrorCode};
-use tokio::time::timeout;
 
 use super::call::{Call, Params, Reply};
 use super::format::url;
 use super::routes::{Route, form_of};
 use super::{Connection, render};
+use crate::listener::http1::{self, status};
 
 /// The largest request body. It holds a record of 10 MiB in base64.
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -163,25 +162,9 @@ impl Exchange {
         &mut self,
         mut body: Body,
         bytes_max: usize,
-        mut memory: Reservation,
+        memory: Reservation,
     ) -> Result<(Bytes, Reservation), Error> {
-        let mut bytes = Vec::new();
-        let read = async {
-            while let Some(frame) = body.frame().await {
-                let data =
-                    frame.map_err(|err| invalid(err.to_string()))?.into_data().unwrap_or_default();
-                if bytes.len() + data.len() > bytes_max {
-                    let message = format!("the request has more than {bytes_max} bytes");
-                    return Err(Error::new(ErrorCode::MessageTooLarge, message));
-                } else if !memory.grow(data.len()) {
-                    return Err(exhausted("too many bytes in requests (limits.receive_bytes)"));
-                }
-                bytes.extend_from_slice(&data);
-            }
-            Ok(())
-        };
-        let too_slow = |_| invalid("timed out waiting for the request body");
-        timeout(limits::MESSAGE_TIMEOUT, read).await.map_err(too_slow)??;
+        let (bytes, memory) = http1::read_body(&mut body, bytes_max, memory).await?;
         if !self.is_api() {
             /// Each field takes memory beyond its bytes.
             const FIELDS_MAX: usize = 200;
@@ -190,7 +173,7 @@ impl Exchange {
                 self.params.0.entry(name.into()).or_insert_with(|| value.replace("\r\n", "\n"));
             }
         }
-        Ok((bytes.into(), memory))
+        Ok((bytes, memory))
     }
 
     fn respond(&self, reply: Reply) -> Response {
@@ -256,28 +239,6 @@ impl Exchange {
 
 fn json_response(status: StatusCode, value: &Value) -> Response {
     (status, [(CONTENT_TYPE, "application/json")], format!("{value}\n")).into_response()
-}
-
-fn status(error: &Error) -> StatusCode {
-    use ErrorCode as Code;
-    match error.error_code() {
-        Ok(Code::Unauthenticated | Code::ReauthenticationRequired) => StatusCode::UNAUTHORIZED,
-        Ok(
-            Code::TopicAuthorizationFailed
-            | Code::GroupAuthorizationFailed
-            | Code::ClusterAuthorizationFailed
-            | Code::TransactionalIdAuthorizationFailed,
-        ) => StatusCode::FORBIDDEN,
-        Ok(Code::ResourceNotFound | Code::UnknownTopicOrPartition | Code::GroupIdNotFound) => {
-            StatusCode::NOT_FOUND
-        }
-        Ok(Code::TopicAlreadyExists) => StatusCode::CONFLICT,
-        Ok(Code::MessageTooLarge) => StatusCode::PAYLOAD_TOO_LARGE,
-        Ok(Code::ResourceExhausted | Code::QuotaExceeded) => StatusCode::TOO_MANY_REQUESTS,
-        Ok(Code::UnknownServerError | Code::StorageError) => StatusCode::INTERNAL_SERVER_ERROR,
-        _ if error.retriable => StatusCode::SERVICE_UNAVAILABLE,
-        _ => StatusCode::BAD_REQUEST,
-    }
 }
 
 /// Returns `path` if a browser would read it as a path on this site, and otherwise the start page.

@@ -8,7 +8,8 @@ use futures_util::future::BoxFuture;
 
 use super::call::{Call, Outcome};
 use super::pages::{
-    groups, operations, overview, produce, queues, records, seek, topic_changes, topics,
+    causes, groups, keys, operations, overview, produce, queues, records, schemas, seek,
+    topic_changes, topics,
 };
 use super::{api, assets, guard, request};
 
@@ -41,6 +42,8 @@ static ROUTES: &[Route] = routes! {
     GET "/topics/{topic}/partitions" => topics::partitions,
     GET "/topics/{topic}/partitions/{partition}/records/{offset}" => records::show,
     GET "/topics/{topic}/partitions/{partition}/records/{offset}/value" => records::download,
+    GET "/topics/{topic}/keys" => keys::list,
+    GET "/topics/{topic}/history" => keys::history,
     GET "/topics/{topic}/produce" => produce::form,
     POST "/topics/{topic}/produce" => produce::send,
     GET "/topics/{topic}/config" => topics::config,
@@ -57,6 +60,9 @@ static ROUTES: &[Route] = routes! {
     GET "/queue" => queues::show,
     GET "/queue/redrive" => queues::redrive_preview,
     POST "/queue/redrive" => queues::redrive,
+    GET "/schemas" => schemas::list,
+    GET "/schema" => schemas::show,
+    GET "/events" => causes::show,
     GET "/operations" => operations::moves,
     GET "/operations/transactions" => operations::transactions,
     GET "/operations/users" => operations::users,

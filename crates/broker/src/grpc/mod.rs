@@ -22,10 +22,13 @@ use futures_util::stream::StreamExt;
 use tidelog_core::{Authenticator, Core, Endpoint, limits};
 use tidelog_proto::framing::{FETCH, Incoming, PRODUCE};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
+use tidelog_proto::v1::cause_service_server::CauseServiceServer;
 use tidelog_proto::v1::group_service_server::GroupServiceServer;
+use tidelog_proto::v1::key_service_server::KeyServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
 use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
 use tidelog_proto::v1::queue_service_server::QueueServiceServer;
+use tidelog_proto::v1::schema_service_server::SchemaServiceServer;
 use tidelog_proto::v1::security_service_server::SecurityServiceServer;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
 use tidelog_proto::v1::transaction_service_server::TransactionServiceServer;
@@ -65,6 +68,8 @@ pub(crate) fn serve_clients(
         .add_service(limited!(TopicAdminServiceServer::new(Services)))
         .add_service(limited!(SecurityServiceServer::new(Services)))
         .add_service(limited!(QueueServiceServer::new(Services)))
+        .add_service(limited!(SchemaServiceServer::new(Services)))
+        .add_service(limited!(CauseServiceServer::new(Services)))
         .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))
         .add_service(reflection().build_v1().expect(DESCRIPTORS_ARE_VALID))
         // Many tools, and Python's grpcio-reflection, support only this older version of gRPC
@@ -119,6 +124,7 @@ fn forwardable() -> Routes {
     Routes::from(streams)
         .add_service(limited!(LogServiceServer::new(Services)))
         .add_service(limited!(GroupServiceServer::new(Services)))
+        .add_service(limited!(KeyServiceServer::new(Services)))
         .add_service(limited!(TransactionServiceServer::new(Services)))
         .add_service(limited!(AdminServiceServer::new(Services)))
 }

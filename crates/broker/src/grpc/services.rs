@@ -1,4 +1,4 @@
-//! The public gRPC services. Each RPC calls the method of the same name on its [`Session`].
+//! The public gRPC services. Each RPC calls the corresponding method of its [`Session`].
 
 use std::future::ready;
 
@@ -6,10 +6,13 @@ use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use tidelog_core::{Error, Session, invalid, limits};
 use tidelog_proto::v1;
 use tidelog_proto::v1::admin_service_server::AdminService;
+use tidelog_proto::v1::cause_service_server::CauseService;
 use tidelog_proto::v1::group_service_server::GroupService;
+use tidelog_proto::v1::key_service_server::KeyService;
 use tidelog_proto::v1::log_service_server::LogService;
 use tidelog_proto::v1::metadata_service_server::MetadataService;
 use tidelog_proto::v1::queue_service_server::QueueService;
+use tidelog_proto::v1::schema_service_server::SchemaService;
 use tidelog_proto::v1::security_service_server::SecurityService;
 use tidelog_proto::v1::subscribe_request::Request::Open;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminService;
@@ -32,17 +35,27 @@ pub(super) fn session_of(extensions: &Extensions) -> Session {
     extensions.get::<Session>().expect("both listeners attach a session to each call").clone()
 }
 
-/// Implements a service from a list of its unary RPCs, followed by any other items.
+/// Implements a service from a list of its unary RPCs, followed by any other items. An RPC calls the
+/// session's method of the same name, unless it names another.
 macro_rules! service {
-    ($service:ident { $($name:ident($request:ident) -> $response:ident;)* } $($other:tt)*) => {
+    ($service:ident {
+        $($name:ident($request:ident) -> $response:ident $(= $method:ident)?;)*
+    } $($other:tt)*) => {
         #[tonic::async_trait]
         impl $service for Services {
             $(async fn $name(&self, request: Request<v1::$request>) -> Reply<v1::$response> {
                 let session = session_of(request.extensions());
-                Ok(Response::new(session.$name(request.into_inner()).await?))
+                let method = session_method!($($method)? $name);
+                Ok(Response::new(method(&session, request.into_inner()).await?))
             })*
             $($other)*
         }
+    };
+}
+
+macro_rules! session_method {
+    ($name:ident $($_default:ident)?) => {
+        Session::$name
     };
 }
 
@@ -194,6 +207,40 @@ service! {
         let (first, requests) = split_first(request.into_inner()).await?;
         let responses = session.work(first.unwrap_or_default(), requests).await?;
         Ok(Response::new(responses.map_err(Status::from).boxed()))
+    }
+}
+
+service! {
+    KeyService {
+        append(KeyAppendRequest) -> KeyAppendResponse = append_conditionally;
+        get(KeyGetRequest) -> KeyGetResponse = get_key;
+        history(KeyHistoryRequest) -> KeyHistoryResponse = key_history;
+        scan(KeyScanRequest) -> KeyScanResponse = scan_keys;
+        wait_for_group(WaitForGroupRequest) -> WaitForGroupResponse;
+    }
+
+    type WatchStream = Responses<v1::KeyWatchResponse>;
+
+    async fn watch(&self, request: Request<v1::KeyWatchRequest>) -> Reply<Self::WatchStream> {
+        let session = session_of(request.extensions());
+        let responses = session.watch_keys(request.into_inner()).await?;
+        Ok(Response::new(responses.map_err(Status::from).boxed()))
+    }
+}
+
+service! {
+    SchemaService {
+        register_schema(RegisterSchemaRequest) -> RegisterSchemaResponse;
+        get_schema(GetSchemaRequest) -> GetSchemaResponse;
+        list_subjects(ListSubjectsRequest) -> ListSubjectsResponse;
+        delete_subject(DeleteSubjectRequest) -> DeleteSubjectResponse;
+        configure_subject(ConfigureSubjectRequest) -> ConfigureSubjectResponse;
+    }
+}
+
+service! {
+    CauseService {
+        trace_event(TraceEventRequest) -> TraceEventResponse;
     }
 }
 

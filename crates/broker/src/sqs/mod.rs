@@ -19,28 +19,26 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
-use http_body_util::{BodyExt, Full};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::http::request::Parts;
-use hyper::server::conn::http1;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tidelog_auth::Credentials;
 use tidelog_core::queues::{Access, QualifiedName, QueueHandle, Queues};
-use tidelog_core::{Authenticator, Core, Endpoint, Reservation, exhausted, limits};
-use tokio::time::timeout;
+use tidelog_core::{Authenticator, Core, Endpoint};
+use tidelog_types::ErrorCode;
 use tracing::debug;
 
 use self::failure::Failure;
 pub(crate) use self::move_tasks::MoveTasks;
 use self::record::MessageIds;
-use crate::listener::{self, Accepted};
+use crate::listener::{Accepted, http1};
 
 /// The account and the region in queue URLs and ARNs. Clients expect both, but Tidelog has neither.
 const ACCOUNT: &str = "000000000000";
@@ -48,12 +46,6 @@ const REGION: &str = "us-east-1";
 
 /// The largest request. JSON can take six bytes for one byte of a message.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
-
-/// How long a connection may wait for its next request.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// How long the broker reads the rest of a request that it has refused.
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a handler knows about a request apart from its body.
 struct Context {
@@ -80,13 +72,8 @@ pub(crate) async fn serve(core: Arc<Core>, move_tasks: MoveTasks, accepted: Acce
     let state = &Connection { core, authenticator, move_tasks, scheme };
     let service =
         hyper::service::service_fn(|request| state.respond(request).map(Ok::<_, Infallible>));
-    let connection = pin!(
-        http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_TIMEOUT)
-            .serve_connection(TokioIo::new(io), service)
-    );
-    let ended = listener::http1::run(&state.core, connection, |it| it.graceful_shutdown()).await;
+    let connection = pin!(http1::builder().serve_connection(TokioIo::new(io), service));
+    let ended = http1::run(&state.core, connection, |it| it.graceful_shutdown()).await;
     if let Err(err) = ended {
         debug!(%err, "an SQS connection failed");
     }
@@ -101,7 +88,7 @@ impl Connection {
         let (response, body) = match self.call(&head, &mut incoming).await {
             Ok(body) => (response.status(StatusCode::OK), body),
             Err(failure) => {
-                discard(&mut incoming).await;
+                http1::discard(&mut incoming).await;
                 let response = response.header("x-amzn-query-error", failure.query_error());
                 let kind = format!("com.amazonaws.sqs#{}", failure.kind);
                 let body = json!({"__type": kind, "message": failure.message});
@@ -131,9 +118,14 @@ impl Connection {
             .login(credentials(&head.headers), text("user-agent").unwrap_or_default())
             .await?;
         let _call = self.core.admit_call()?;
-        let too_slow = |_| Failure::invalid("timed out waiting for the request body");
-        let (body, _memory) =
-            timeout(limits::MESSAGE_TIMEOUT, self.read(body)).await.map_err(too_slow)??;
+        let read = http1::read_body(body, REQUEST_BYTES_MAX, self.core.receive_budget().empty());
+        let (body, _memory) = read.await.map_err(|error| match error.error_code() {
+            Ok(ErrorCode::MessageTooLarge) => {
+                Failure { status: StatusCode::PAYLOAD_TOO_LARGE, ..Failure::invalid(error.message) }
+            }
+            Ok(ErrorCode::InvalidRequest) => Failure::invalid(error.message),
+            _ => error.into(),
+        })?;
         let cx = Context {
             core: Arc::clone(&self.core),
             queues: session.queues(),
@@ -142,33 +134,6 @@ impl Connection {
         };
         dispatch(&cx, action, &body)?.await
     }
-
-    async fn read(&self, body: &mut Incoming) -> Result<(Vec<u8>, Reservation), Failure> {
-        let (mut bytes, mut memory) = (Vec::new(), self.core.receive_budget().empty());
-        while let Some(frame) = body.frame().await {
-            let data = frame
-                .map_err(|err| Failure::invalid(err.to_string()))?
-                .into_data()
-                .unwrap_or_default();
-            if bytes.len() + data.len() > REQUEST_BYTES_MAX {
-                let failure = Failure::invalid(format!(
-                    "the request has more than {REQUEST_BYTES_MAX} bytes"
-                ));
-                return Err(Failure { status: StatusCode::PAYLOAD_TOO_LARGE, ..failure });
-            } else if !memory.grow(data.len()) {
-                return Err(exhausted("too many bytes in requests (limits.receive_bytes)").into());
-            }
-            bytes.extend_from_slice(&data);
-        }
-        Ok((bytes, memory))
-    }
-}
-
-/// Reads the rest of a refused request. If the broker closed the connection while the client is
-/// still writing, the client could see a broken pipe instead of the error, and would retry.
-async fn discard(body: &mut Incoming) {
-    let read = async { while let Some(Ok(_)) = body.frame().await {} };
-    let _ = timeout(DISCARD_TIMEOUT, read).await;
 }
 
 /// The session token is an API token or a JWT. The request's signature is not checked: that would

@@ -215,7 +215,7 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     // Records deleted before they were consumed are reported, and the lag in seconds stays
     // available.
     let item = TrimPartitionsItem { topic: "orders".to_owned(), partition: 0, before_offset: 6 };
-    let trim = TrimPartitionsRequest { items: vec![item], timeout_ms: 0 };
+    let trim = TrimPartitionsRequest { items: vec![item], ..Default::default() };
     let trimmed = cluster.admin(leader).await.trim_partitions(trim).await.unwrap().into_inner();
     assert_eq!(trimmed.results[0].result, Some(Trimmed::LogStart(6)));
     let overrun = "tidelog_group_partitions_overrun";

@@ -1,11 +1,14 @@
 //! The handlers of the console's pages. Each returns a template in `templates` with its variables.
 
+pub(super) mod causes;
 pub(super) mod groups;
+pub(super) mod keys;
 pub(super) mod operations;
 pub(super) mod overview;
 pub(super) mod produce;
 pub(super) mod queues;
 pub(super) mod records;
+pub(super) mod schemas;
 pub(super) mod seek;
 pub(super) mod topic_changes;
 pub(super) mod topics;

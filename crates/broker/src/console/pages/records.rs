@@ -17,7 +17,7 @@ use crate::console::command::Command;
 use crate::console::offsets::{self, END, Ranges, START};
 use crate::console::records::page::{Order, ToRow, read_page};
 use crate::console::records::scan::{self, Filter, Mode};
-use crate::console::records::{read, view};
+use crate::console::records::{decode, read, view};
 
 /// The most partitions that one page merges. Its links name an offset in each.
 const MERGED_PARTITIONS_MAX: usize = 256;
@@ -154,14 +154,23 @@ async fn readable(call: &Call) -> Result<(String, Vec<u32>), Error> {
 }
 
 pub(in crate::console) async fn show(call: &Call) -> Outcome {
-    let (topic, (partition, offset, record)) = (find(call).await?, named_record(call).await?);
+    let (topic, (partition, offset, mut record)) = (find(call).await?, named_record(call).await?);
+    let key_hex = super::keys::link_to_key(record.key.as_deref());
+    let schemas = decode(&call.session, &mut record, usize::MAX).await;
+    let mut detail = view::detail(&record);
+    for (part, version) in ["key", "value"].into_iter().zip(schemas) {
+        if let Some(it) = version {
+            detail[part]["schema"] =
+                json!({"subject": it.subject, "version": it.number, "id": it.id.0});
+        }
+    }
     let command = Command::new("consume", &topic.name).option("partition", &partition.to_string());
     let command = command.option("from", &offset.to_string()).option("number", "1").flag("json");
     Ok(Reply::Page(
         "record.html",
         json!({
             "topic": summary(&call.session, &topic), "partition": partition, "offset": offset,
-            "record": view::detail(&record), "command": command.to_string(),
+            "record": detail, "key_hex": key_hex, "command": command.to_string(),
         }),
     ))
 }

@@ -138,7 +138,10 @@ pub(in crate::console) async fn trim(call: &Call) -> Outcome {
     for items in items.chunks(limits::ADMIN_PARTITIONS_MAX) {
         let response = call
             .session
-            .trim_at_leaders(v1::TrimPartitionsRequest { items: items.to_vec(), timeout_ms: 0 })
+            .trim_at_leaders(v1::TrimPartitionsRequest {
+                items: items.to_vec(),
+                ..Default::default()
+            })
             .await?;
         first_error(response.results.into_iter().map(|it| match it.result {
             Some(trim_partitions_result::Result::Error(error)) => Some(error),

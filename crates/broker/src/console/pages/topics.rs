@@ -25,6 +25,7 @@ pub(super) fn summary(session: &Session, topic: &TopicDescription) -> Value {
     };
     json!({
         "name": topic.name, "id": topic.id, "partitions": topic.partitions.len(),
+        "has_keys": topic.configs.iter().any(|it| ["key.index", "key.versions"].contains(&&*it.name) && it.value == "true"),
         "replicas": topic.partitions.first().map(|it| it.replicas.len()),
         "offline": count(|it| it.leader.is_none()),
         "under_replicated": count(|it| it.alive_replicas.len() < it.replicas.len()),

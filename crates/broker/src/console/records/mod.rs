@@ -9,6 +9,7 @@ pub(super) mod view;
 
 use std::ops::Range;
 
+use tidelog_core::schemas::Version;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{FetchRecordsRequest, OffsetSpec, Record};
@@ -45,4 +46,38 @@ pub(super) async fn read(
         return Err(Error::new(tidelog_types::ErrorCode::OffsetNotAvailable, message));
     }
     Ok(Chunk { records, next: response.next_offset.min(range.end) })
+}
+
+/// Like [`read`], but decodes the keys and values that have a registered schema.
+pub(super) async fn read_decoded(
+    session: &Session,
+    topic: &str,
+    partition: u32,
+    range: Range<i64>,
+    count_max: usize,
+) -> Result<Chunk, Error> {
+    let mut chunk = read(session, topic, partition, range, count_max).await?;
+    for (_, record) in &mut chunk.records {
+        decode(session, record, view::DECODED_ROW_BYTES).await;
+    }
+    Ok(chunk)
+}
+
+/// Replaces a key or a value that has a registered schema with up to `bytes_max` of JSON. Returns the
+/// versions of their schemas.
+pub(super) async fn decode(
+    session: &Session,
+    record: &mut Record,
+    bytes_max: usize,
+) -> [Option<Version>; 2] {
+    let mut versions = [None, None];
+    for (part, version) in [&mut record.key, &mut record.value].into_iter().zip(&mut versions) {
+        if let Some(bytes) = part
+            && let Some((found, json)) = session.schemas().decode(bytes).await
+        {
+            let end = (0..=json.len().min(bytes_max)).rfind(|end| json.is_char_boundary(*end));
+            (*bytes, *version) = (json[..end.unwrap_or(0)].to_owned().into(), Some(found));
+        }
+    }
+    versions
 }

@@ -8,7 +8,7 @@ use prost::Message;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::Record;
 
-use super::read;
+use super::read_decoded;
 use crate::console::call::PAGE_ROWS;
 use crate::console::offsets::Ranges;
 
@@ -111,9 +111,14 @@ impl Source {
                 (offset, record.time_ms.unwrap_or_default(), to_row(partition, offset, &record))
             };
             if order == Order::OldestFirst {
-                let chunk =
-                    read(session, topic, partition, self.unread.clone(), wanted - self.rows.len())
-                        .await?;
+                let chunk = read_decoded(
+                    session,
+                    topic,
+                    partition,
+                    self.unread.clone(),
+                    wanted - self.rows.len(),
+                )
+                .await?;
                 self.rows.extend(chunk.records.into_iter().map(|it| row(it, &mut bytes)));
                 self.unread.start = chunk.next;
                 continue;
@@ -121,7 +126,7 @@ impl Source {
             let start = self.unread.start.max(self.unread.end - width);
             let (mut window, mut found) = (start..self.unread.end, Vec::new());
             while !window.is_empty() {
-                let chunk = read(session, topic, partition, window.clone(), 1_000).await?;
+                let chunk = read_decoded(session, topic, partition, window.clone(), 1_000).await?;
                 found.extend(chunk.records.into_iter().map(|it| row(it, &mut bytes)));
                 window.start = chunk.next;
                 // The window is larger than its neighbour suggested. Leave it to the next page.

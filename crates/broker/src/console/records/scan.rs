@@ -18,7 +18,7 @@ use tidelog_types::ErrorCode;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{read, view};
+use super::{read_decoded, view};
 use crate::console::call::{Call, Outcome, PAGE_ROWS, Params, Reply};
 use crate::console::offsets::{self, Ranges, START};
 use crate::console::render;
@@ -211,7 +211,8 @@ impl Scan {
         let (range, Call { session, params, .. }) = (range.clone(), &self.call);
         self.turn = partition + 1;
         let mut chunk =
-            read(session, params.text("topic"), partition, range.clone(), RECORDS_PER_READ).await?;
+            read_decoded(session, params.text("topic"), partition, range.clone(), RECORDS_PER_READ)
+                .await?;
         for (offset, record) in
             chunk.records.iter().filter(|(_, record)| self.filter.matches(record))
         {

@@ -8,6 +8,9 @@ use crate::console::format;
 /// How much of a key, value or header is shown in a list.
 const PREVIEW_BYTES: usize = 200;
 
+/// How much of a decoded key or value is listed and searched.
+pub(in crate::console) const DECODED_ROW_BYTES: usize = 16 << 10;
+
 /// How much text, and how much binary data, is shown on a record's own page.
 const TEXT_BYTES_MAX: usize = 128 << 10;
 const HEX_BYTES_MAX: usize = 16 << 10;

@@ -87,7 +87,8 @@ async fn trim(
         before_offset,
     };
     let (items, timeout_ms) = (offsets.iter().map(item).collect(), admin.remaining_ms()?);
-    let response = session.trim_partitions(TrimPartitionsRequest { items, timeout_ms }).await?;
+    let response =
+        session.trim_partitions(TrimPartitionsRequest { items, timeout_ms, force: false }).await?;
     let outcomes = response.results.into_iter().map(|result| match result.result {
         Some(Trimmed::LogStart(log_start)) => Ok(log_start),
         Some(Trimmed::Error(error)) => Err(errors::code(&error)),

@@ -90,6 +90,7 @@ impl Guarded {
             &mut settings.amqp.bind,
             &mut settings.sqs.bind,
             &mut settings.console.bind,
+            &mut settings.registry.bind,
         ] {
             *bind = Some(HostPort { host: "127.0.0.1".to_owned(), port: 0 });
         }

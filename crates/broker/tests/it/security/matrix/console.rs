@@ -7,34 +7,14 @@ use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_types::AUDIT_TOPIC;
 use tidelog_types::acl::AclOperation::{AlterConfigs, Create, Delete, Describe, Read, Write};
 use tidelog_types::acl::ResourceType::{Group, Topic};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::Kind::{self, Filtered, Forwarded, Guarded as Plain};
-use super::{GROUP, QUEUE, Row, new_name, on_group, on_queue};
+use super::{GROUP, QUEUE, Row, http, new_name, on_group, on_queue};
 use crate::kafka::client::TOPIC;
 use crate::security::guarded::{ADMIN, Guarded, Right, on_cluster, on_topic};
 
-/// Returns the response, or of a stream only its head.
 async fn request(cluster: &Guarded, id: u32, token: &str, target: &str, body: &str) -> String {
-    let token =
-        if token.is_empty() { String::new() } else { format!("authorization: Bearer {token}\r\n") };
-    let length = body.len();
-    let text = format!(
-        "{target} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{token}content-length: {length}\r\n\r\n{body}"
-    );
-    let (mut stream, mut response) =
-        (BufReader::new(crate::queues::connect(cluster, id, "console").await), String::new());
-    stream.write_all(text.as_bytes()).await.unwrap();
-    while stream.read_line(&mut response).await.unwrap() > "\r\n".len() {}
-    if !response.contains("x-ndjson") {
-        stream.read_to_string(&mut response).await.unwrap();
-    }
-    match &response[9..12] {
-        "401" => "UNAUTHENTICATED".to_owned(),
-        "303" if response.contains("location: /login") => "UNAUTHENTICATED".to_owned(),
-        "403" => "_AUTHORIZATION_FAILED".to_owned(),
-        _ => response,
-    }
+    http(cluster, id, "console", token, target, body).await
 }
 
 async fn topic_id(cluster: &Guarded, id: u32, topic: &str) -> String {
@@ -94,6 +74,8 @@ pub(super) fn rows() -> Vec<Row> {
         row("GET /topics/{topic}/partitions", "", &describe, ok),
         row("GET /topics/{topic}/partitions/{partition}/records/{offset}", "", &read, ok),
         row("GET /topics/{topic}/partitions/{partition}/records/{offset}/value", "", &read, ok),
+        row("GET /topics/{topic}/keys", "", &read, ok),
+        row("GET /topics/{topic}/history", "key=61", &read, ok),
         row("GET /topics/{topic}/produce", "", &describe, ok),
         row("POST /topics/{topic}/produce", "value=v", &write, done),
         row("GET /topics/{topic}/config", "", &describe, ok),
@@ -110,6 +92,9 @@ pub(super) fn rows() -> Vec<Row> {
         row("GET /queue", "name=jobs", &queue, ok),
         row("GET /queue/redrive", "name=jobs", &[on_queue(Describe), (Describe, Topic, "jobs.dlq")], ok),
         row("POST /queue/redrive", "name=jobs", &[on_queue(Write), (Read, Topic, "jobs.dlq"), (Read, Group, "queue.jobs.dlq")], done),
+        row("GET /schemas", "", &describe, Filtered("Schema id")),
+        row("GET /schema", "name=TOPIC-value", &describe, ok),
+        row("GET /events", "event=TOPIC/0@0", &read, ok),
         row("GET /operations", "", &[], ok),
         row("GET /operations/transactions", "", &[], ok),
         row("GET /operations/users", "", &cluster, ok),

@@ -3,10 +3,13 @@
 use futures_util::future::FutureExt;
 use futures_util::stream::{self, Stream, StreamExt};
 use tidelog_proto::v1::admin_service_client::AdminServiceClient as Admin;
+use tidelog_proto::v1::cause_service_client::CauseServiceClient as Causes;
 use tidelog_proto::v1::group_service_client::GroupServiceClient as Groups;
+use tidelog_proto::v1::key_service_client::KeyServiceClient as Keys;
 use tidelog_proto::v1::log_service_client::LogServiceClient as Log;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient as Metadata;
 use tidelog_proto::v1::queue_service_client::QueueServiceClient as Queues;
+use tidelog_proto::v1::schema_service_client::SchemaServiceClient as Schemas;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient as Security;
 use tidelog_proto::v1::topic_admin_service_client::TopicAdminServiceClient as Topics;
 use tidelog_proto::v1::transaction_service_client::TransactionServiceClient as Transactions;
@@ -22,7 +25,7 @@ use super::{
     on_transactional_id,
 };
 use crate::kafka::client::TOPIC;
-use crate::security::guarded::{on_cluster, on_topic, one_record};
+use crate::security::guarded::{ADMIN, Guarded, on_cluster, on_topic, one_record};
 use crate::with;
 
 /// A group for the calls that join one, so that `GROUP` stays empty and accepts commits.
@@ -45,6 +48,23 @@ macro_rules! rows {
 
 async fn first<T>(call: Result<Response<Streaming<T>>, Status>) -> Result<Response<T>, Status> {
     Ok(Response::new(call?.into_inner().message().await?.unwrap()))
+}
+
+/// Lets the rows read the topic by key.
+pub(super) async fn index_topic(cluster: &Guarded) {
+    let configs = vec![ConfigValue { name: "key.index".into(), value: Some("true".into()) }];
+    let request =
+        with!(AlterConfigsRequest { topics: [TopicConfigs { topic: TOPIC.into(), configs }] });
+    Admin::new(cluster.connect(1, ADMIN).await).alter_configs(request).await.unwrap();
+}
+
+fn append() -> KeyAppendRequest {
+    let record = Some(Record { key: Some("a".into()), ..Default::default() });
+    with!(KeyAppendRequest { topic: TOPIC, records: [KeyAppendRecord { record, version: 0 }] })
+}
+
+fn register() -> RegisterSchemaRequest {
+    with!(RegisterSchemaRequest { subject: TOPIC, schema: Some(with!(Schema { text: "\"int\"" })) })
 }
 
 pub(super) fn commit() -> CommitOffsetsRequest {
@@ -112,6 +132,21 @@ pub(super) fn rows() -> Vec<Row> {
         "InitProducer" Log.init_producer(InitProducerRequest::default()), [on_topic(Write)], Forwarded("producer_id");
         "ListOffsets" Log.list_offsets(with!(ListOffsetsRequest { items: [with!(ListOffsetsItem { topic: TOPIC })] })),
             [on_topic(Describe)];
+
+        "Append" Keys.append(append()), [on_topic(Write)], Forwarded("Appended(");
+        "Get" Keys.get(with!(KeyGetRequest { topic: TOPIC })), [on_topic(Read)], Forwarded("KeyGetResponse");
+        "History" Keys.history(with!(KeyHistoryRequest { topic: TOPIC })), [on_topic(Read)], Forwarded("KeyHistoryResponse");
+        "Scan" Keys.scan(with!(KeyScanRequest { topic: TOPIC })), [on_topic(Read)], Forwarded("KeyScanResponse");
+        "Watch" Keys.watch(with!(KeyWatchRequest { topic: TOPIC })).first(), [on_topic(Read)], Forwarded("KeyWatchResponse");
+        "WaitForGroup" Keys.wait_for_group(with!(WaitForGroupRequest { group: GROUP })), [on_group(Describe)], Forwarded("Ok(");
+        "TraceEvent" Causes.trace_event(with!(TraceEventRequest { id: "a", topics: [TOPIC.into()] })), [on_topic(Read)];
+
+        "RegisterSchema" Schemas.register_schema(register()), [on_topic(Write)], Forwarded("version: 1");
+        "GetSchema" Schemas.get_schema(with!(GetSchemaRequest { id: 1_u32 })), [on_topic(Describe)], Forwarded("AVRO");
+        "ListSubjects" Schemas.list_subjects(ListSubjectsRequest::default()), [on_topic(Describe)], Filtered(TOPIC);
+        "DeleteSubject" Schemas.delete_subject(with!(DeleteSubjectRequest { subject: ABSENT })), [(Delete, ResourceType::Topic, ABSENT)];
+        "ConfigureSubject" Schemas.configure_subject(with!(ConfigureSubjectRequest { subject: TOPIC, mode: Some(String::new()) })),
+            [on_topic(AlterConfigs)];
 
         "ListGroups" Groups.list_groups(ListGroupsRequest {}), [on_group(Describe)], Filtered(GROUP);
         "Heartbeat" Groups.heartbeat(with!(HeartbeatRequest { group_id: JOINED, member_id: "m", subscription: subscription() })),

@@ -288,7 +288,10 @@ fn configs() -> Vec<Row> {
         });
         let rows = [
             row(with!(DescribeConfigsRequest { resources: [described] }), &[on(DescribeConfigs)]),
-            row(with!(AlterConfigsRequest { resources: [replaced] }), &[on(AlterConfigs)]),
+            row(
+                with!(AlterConfigsRequest { resources: [replaced], validate_only: true }),
+                &[on(AlterConfigs)],
+            ),
             row(with!(IncrementalAlterConfigsRequest { resources: [edited] }), &[on(AlterConfigs)]),
         ];
         names.into_iter().zip(rows).map(|(name, row)| Row { name, ..row })

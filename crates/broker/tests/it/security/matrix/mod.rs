@@ -1,11 +1,13 @@
-//! Calls every gRPC method, Kafka API, AMQP method, SQS action and console route on every broker, with
-//! each kind of caller. The same rows generate `docs/permissions.md`; `UPDATE=1` rewrites it.
+//! Calls every gRPC method, Kafka API, AMQP method, SQS action, registry route and console route on
+//! every broker, with each kind of caller. The same rows generate `docs/permissions.md`; `UPDATE=1` rewrites it.
 
 mod amqp;
 mod console;
 mod grpc;
+mod http;
 mod kafka;
 mod page;
+mod registry;
 mod sqs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +25,7 @@ use tidelog_proto::v1::transaction_service_client::TransactionServiceClient;
 use tidelog_proto::v1::{CreateUserRequest, ListGroupsRequest};
 use tidelog_types::acl::{AclOperation, ResourceType};
 
+use self::http::http;
 use super::guarded::{ADMIN, Guarded, Right, WRONG};
 use crate::cluster::eventually;
 
@@ -160,6 +163,10 @@ fn every_method_and_api_has_a_row() {
         Vec::from_iter(console::rows().iter().map(|row| row.name)),
         tidelog_broker::console_routes()
     );
+    assert_eq!(
+        Vec::from_iter(registry::rows().iter().map(|row| row.name)),
+        tidelog_broker::registry_routes()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -177,7 +184,10 @@ async fn every_cell_is_as_documented_on_every_broker() {
     queues.create_queue(grpc::create_queue(QUEUE)).await.unwrap();
     amqp::prepare(&cluster).await;
     sqs::prepare(&cluster).await;
-    let rows = [grpc::rows(), kafka::rows(), amqp::rows(), sqs::rows(), console::rows()];
+    grpc::index_topic(&cluster).await;
+    registry::prepare(&cluster).await;
+    let rows =
+        [grpc::rows(), kafka::rows(), amqp::rows(), sqs::rows(), registry::rows(), console::rows()];
     let rows: Vec<_> = rows.into_iter().flatten().collect();
     let sets =
         rows.iter().flat_map(|row| row.insufficient().into_iter().chain([row.rights.clone()]));

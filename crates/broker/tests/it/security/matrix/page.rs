@@ -2,7 +2,7 @@
 
 use tidelog_types::acl::ResourceType;
 
-use super::{Kind, Row, amqp, console, grpc, kafka, sqs};
+use super::{Kind, Row, amqp, console, grpc, kafka, registry, sqs};
 
 const HEAD: &str = "# Permissions
 
@@ -18,6 +18,8 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 - `Create` on the cluster allows creating any topic, and `IdempotentWrite` on the cluster allows getting a producer id.
 - Producing in a transaction also needs `Write` on the transactional id.
 - For a queue, the topic is the queue's topic, and the group is `queue.NAME`. `RedriveQueue` writes to the queue and reads its dead-letter queue. [Queues](queues.md#security) has the rules for dead-letter queues and existing topics, and the pages on [AMQP](amqp.md#security) and [SQS](sqs.md#security) have their errors and the other cases.
+- The ACLs of topic `T` govern the subjects `T-key` and `T-value`. Any other subject counts as a topic of the same name. A schema that is read by id needs `Describe` for one of its subjects, and a reference needs it for the subject that it names.
+- A read with a token and a consumer group also needs `Describe` on that group and on the token's topics. `TraceEvent` searches only the topics that the caller may read.
 - An exchange is the topic `exchange.NAME`. A binding or a move task reads its source and writes to its destination.
 - A share group also needs `Read` on each topic that it consumes, or whose offsets it changes.
 - The console's login page, its assets and its OpenAPI description need no credentials. Its pages on operations list only the topics and the transactional ids that the caller may describe, and a queue's page shows dead letters only with `Read` on their topic.
@@ -60,6 +62,7 @@ fn the_page_matches_the_rows() {
         table("Kafka", kafka::rows()),
         table("AMQP", amqp::rows()),
         table("SQS", sqs::rows()),
+        table("Schema registry", registry::rows()),
         table("Console", console::rows()),
     ]
     .concat();
