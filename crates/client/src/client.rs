@@ -104,6 +104,10 @@ impl Client {
         RunnerBuilder::exactly_once(self, group.into(), topics, transactional_id.into(), handler)
     }
 
+    pub(crate) const fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
     pub(crate) fn environment(&self) -> &Environment {
         self.cluster.environment()
     }

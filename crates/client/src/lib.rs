@@ -10,6 +10,9 @@
 //!   sends records that keep failing to a dead-letter topic.
 //! - [`Queue`](queue::Queue) shares a topic's records among workers, with an ack per record.
 //! - [`Reader`] reads partitions from a given position without a group, like Kafka's `assign()`.
+//! - [`Keys`](keys::Keys) appends on a condition, and reads a key's latest value or its history. The
+//!   `events` module builds aggregates, projections and sagas on that.
+//! - [`Schemas`](schemas::Schemas) manages the schema registry.
 //! - [`Admin`] manages topics, groups and brokers, like Kafka's `AdminClient`.
 //! - [`Security`] manages users, API tokens, ACLs and quotas.
 //!
@@ -115,12 +118,16 @@ mod credentials;
 mod deprecated;
 mod environment;
 mod error;
+#[cfg(feature = "events")]
+pub mod events;
 mod fetch;
 mod group;
+pub mod keys;
 mod producer;
 pub mod queue;
 mod reader;
 mod runner;
+pub mod schemas;
 pub mod security;
 mod settings;
 #[cfg(feature = "tls")]

@@ -19,6 +19,23 @@ impl Admin {
         &self,
         items: impl IntoIterator<Item = (TopicPartition, Option<Offset>)>,
     ) -> PerItem<TopicPartition, Offset> {
+        self.trim(items.into_iter().collect(), false).await
+    }
+
+    /// Like [`Admin::trim_partitions`], but also trims topics with `key.versions`. A key that loses all
+    /// its records starts again at version 1.
+    pub async fn force_trim_partitions(
+        &self,
+        items: impl IntoIterator<Item = (TopicPartition, Option<Offset>)>,
+    ) -> PerItem<TopicPartition, Offset> {
+        self.trim(items.into_iter().collect(), true).await
+    }
+
+    async fn trim(
+        &self,
+        items: Vec<(TopicPartition, Option<Offset>)>,
+        force: bool,
+    ) -> PerItem<TopicPartition, Offset> {
         use v1::trim_partitions_result::Result as Trimmed;
         let (partitions, before): (Vec<_>, Vec<_>) = items.into_iter().unzip();
         let within = self.cluster.request_timeout();
@@ -29,7 +46,7 @@ impl Admin {
                 before_offset: before[*item].map_or(-1, Offset::to_wire),
             });
             let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX).min(300_000);
-            let request = v1::TrimPartitionsRequest { items: items.collect(), timeout_ms };
+            let request = v1::TrimPartitionsRequest { items: items.collect(), timeout_ms, force };
             let call = async move {
                 let response = admin(channel).trim_partitions(request).await?;
                 Ok(response.map(|a| a.results.into_iter().map(|result| result.result).collect()))

@@ -16,6 +16,27 @@ use crate::Error;
 #[derive(Debug, Default)]
 pub(crate) struct PreferredBroker(Mutex<Option<String>>);
 
+impl PreferredBroker {
+    /// Starts with the broker at `address`.
+    pub(crate) fn at(address: &str) -> Self {
+        Self(Mutex::new(Some(address.to_owned())))
+    }
+}
+
+/// Calls a method of a generated gRPC client with [`Cluster::request_in_turn`].
+macro_rules! call {
+    ($cluster:expr, $preferred:expr, $timeouts:expr, $client:ident::$method:ident, $request:expr) => {{
+        let request = $request;
+        $cluster.request_in_turn($preferred, $timeouts, move |channel| {
+            let limit = $crate::cluster::BATCH_MESSAGE_BYTES_MAX;
+            let (mut client, request) =
+                ($client::new(channel).max_decoding_message_size(limit), request.clone());
+            async move { client.$method(request).await }
+        })
+    }};
+}
+pub(crate) use call;
+
 /// The timeouts of a request that fails over between brokers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {

@@ -23,6 +23,8 @@ pub(crate) struct TopicMetadata {
     pub(crate) partitions: u32,
     /// The topic's `max.message.bytes`, if a broker has reported it.
     pub(crate) batch_bytes_max: Option<usize>,
+    /// The topic's `key.partition.delimiter`, which may be empty.
+    pub(crate) key_delimiter: String,
     create_time_ms: i64,
     /// Set when a broker did not recognize this topic's id, so the topic may have been re-created.
     /// If a broker then describes a topic with the same name and a different id, that topic
@@ -104,12 +106,14 @@ impl Metadata {
     pub(crate) fn update_topic(&self, topic: &TopicName, described: v1::TopicDescription) {
         let mut known = self.known.locked();
         let Cache { brokers, topics, .. } = &mut *known;
-        let batch_bytes_max = described.configs.iter().find(|c| c.name == "max.message.bytes");
-        let batch_bytes_max = batch_bytes_max.and_then(|config| config.value.parse().ok());
+        let config = |name| described.configs.iter().find(|it| it.name == name).map(|it| &it.value);
+        let batch_bytes_max = config("max.message.bytes").and_then(|value| value.parse().ok());
+        let key_delimiter = config("key.partition.delimiter").cloned().unwrap_or_default();
         let entry = TopicMetadata {
             id: described.id,
             partitions: described.partitions.len() as u32,
             batch_bytes_max,
+            key_delimiter,
             create_time_ms: described.create_time_ms,
             is_suspect: false,
             leaders: Vec::new(),

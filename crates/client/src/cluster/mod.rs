@@ -31,7 +31,7 @@ use tonic::{Response, Status};
 
 pub(crate) use authenticated::Channel;
 pub(crate) use channel::{BATCH_MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
-pub(crate) use failover::{PreferredBroker, Timeouts};
+pub(crate) use failover::{PreferredBroker, Timeouts, call};
 pub(crate) use metadata::{Leader, TopicMetadata};
 pub(crate) use old_brokers::OldBrokers;
 

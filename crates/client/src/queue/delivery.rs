@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use tidelog_proto::v1::{self, SettleAction, SettleOutcome};
-use tidelog_types::batch::Header;
+use tidelog_types::TopicName;
 use tidelog_types::queue::{ERROR_BYTES_MAX, RECORDS_PER_CALL_MAX};
-use tidelog_types::{PartitionId, Timestamp, TopicName};
 
-use super::{Queue, call, millis, offset};
+use super::{Queue, call, millis};
 use crate::cluster::ANY_BROKER;
 use crate::{Error, ReadRecord};
 
@@ -113,16 +112,7 @@ fn job(topic: &TopicName, delivery: v1::QueueDelivery) -> Result<Job, Error> {
     let (Some(receipt), Some(record)) = (delivery.receipt, delivery.record) else {
         return Err(Error::protocol(ANY_BROKER, "a delivery lacks its receipt or record"));
     };
-    let header = |it: v1::RecordHeader| Header { name: it.name.into(), value: it.value };
-    let record = ReadRecord {
-        topic: topic.clone(),
-        partition: PartitionId(receipt.partition),
-        offset: offset(receipt.offset)?,
-        timestamp: Timestamp(record.time_ms.unwrap_or_default()),
-        key: record.key,
-        value: record.value,
-        headers: record.headers.into_iter().map(header).collect(),
-    };
+    let record = ReadRecord::from_wire(topic, receipt.partition, receipt.offset, record)?;
     let v1::Receipt { partition, offset, lease_id } = receipt;
     Ok(Job {
         record,

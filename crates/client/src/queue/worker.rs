@@ -18,6 +18,7 @@ use tracing::warn;
 
 use super::prefetch::Prefetch;
 use super::{Action, Job, Outcome, Queue, Receipt};
+use crate::runner::as_cause;
 use crate::{Error, Handler, HandlerError, HandlerErrorKind};
 
 /// How long a Receive waits for a record. A stopping worker waits for it to return, because the
@@ -157,7 +158,8 @@ impl Run {
             && let Some(Job { record, receipt, .. }) = self.prefetch.pop()
         {
             let (handler, started) = (Arc::clone(handler), Instant::now());
-            let call = AssertUnwindSafe(async move { handler.handle(record).await }).catch_unwind();
+            let call = as_cause(record, |record| async move { handler.handle(record).await });
+            let call = AssertUnwindSafe(call).catch_unwind();
             let panicked = |_| Err(HandlerError::poison("the handler panicked"));
             let result = call.map(move |it| action(it.unwrap_or_else(panicked)));
             self.handlers.spawn(result.map(move |action| (receipt, action, started.elapsed())));

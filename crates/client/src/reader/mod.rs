@@ -73,6 +73,34 @@ pub struct ReadRecord {
     pub headers: Vec<Header>,
 }
 
+impl ReadRecord {
+    /// Returns the value of the last header with this name, unless it is null.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&Bytes> {
+        self.headers.iter().rfind(|header| header.name.as_str() == name)?.value.as_ref()
+    }
+
+    /// Converts a record that a broker has decoded.
+    pub(crate) fn from_wire(
+        topic: &TopicName,
+        partition: u32,
+        offset: i64,
+        record: tidelog_proto::v1::Record,
+    ) -> Result<Self, crate::Error> {
+        let headers =
+            record.headers.into_iter().map(|it| Header { name: it.name.into(), value: it.value });
+        Ok(Self {
+            topic: topic.clone(),
+            partition: PartitionId(partition),
+            offset: crate::admin::decode::offset(crate::cluster::ANY_BROKER, offset)?,
+            timestamp: Timestamp(record.time_ms.unwrap_or_default()),
+            key: record.key,
+            value: record.value,
+            headers: headers.collect(),
+        })
+    }
+}
+
 /// The position of a reader or consumer in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -156,6 +156,17 @@ where
     }
 }
 
+/// Calls a handler, and makes its record the cause of the events that it creates.
+pub(crate) async fn as_cause<F: Future>(
+    record: ReadRecord,
+    handle: impl FnOnce(ReadRecord) -> F,
+) -> F::Output {
+    #[cfg(feature = "events")]
+    return crate::events::CAUSE_RECORD.scope(record.clone(), async { handle(record).await }).await;
+    #[cfg(not(feature = "events"))]
+    handle(record).await
+}
+
 /// The future of one handler call. Only a [`Transform`] returns records.
 pub(super) type Running = BoxFuture<'static, Result<Vec<Record>, HandlerError>>;
 
@@ -180,7 +191,7 @@ impl Call {
             async move {
                 // The dispatcher passes exactly one record to this kind of handler.
                 match records.pop() {
-                    Some(record) => handler.transform(record).await,
+                    Some(record) => as_cause(record, |record| handler.transform(record)).await,
                     None => Ok(Vec::new()),
                 }
             }

@@ -31,6 +31,7 @@ pub use dead_letter::{
     DEAD_LETTER_PARTITION, DEAD_LETTER_TOPIC, DeadLetters,
 };
 pub use error::RunError;
+pub(crate) use handler::as_cause;
 pub use handler::{BatchHandler, Handler, HandlerError, HandlerErrorKind, Transform};
 pub use stats::RunnerStats;
 

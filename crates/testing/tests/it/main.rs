@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod events;
+mod keys;
 mod otlp;
 mod queues;
 mod security;

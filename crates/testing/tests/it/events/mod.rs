@@ -1,0 +1,7 @@
+//! Aggregates, projections, sagas, traces and schemas, with the Rust client.
+
+mod aggregates;
+mod examples;
+mod projections;
+mod schemas;
+mod traces;
