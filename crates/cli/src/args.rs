@@ -5,8 +5,8 @@ use clap::{Parser, Subcommand};
 pub use crate::terminal::BasicOptions as Globals;
 
 use crate::commands::{
-    acl, apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
-    queue, quota, security, server, tail, token, topic, transaction, user,
+    acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, partition,
+    produce, queue, quota, schema, security, server, tail, token, topic, transaction, user, why,
 };
 use crate::lab::{bench, demo, local};
 use crate::terminal;
@@ -20,7 +20,7 @@ use crate::terminal;
     arg_required_else_help = true,
     max_term_width = 100,
     after_help = "Exit codes: 0 ok, 1 failure, 2 usage error, 3 partial failure, 4 diff found \
-        differences, 5 authentication failed, 6 permission denied, 10 the cluster is unhealthy or \
+        differences, 5 authentication failed, 6 permission denied, 7 a condition of an append failed, 10 the cluster is unhealthy or \
         doctor found a problem that prevents a broker from running."
 )]
 pub(crate) struct Cli {
@@ -65,6 +65,14 @@ pub(crate) enum Command {
     /// Manage queues, and send and receive their records
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// Read a topic by key, and append on a condition
+    #[command(subcommand)]
+    Key(key::KeyCommand),
+    /// Register, compare and delete schemas
+    #[command(subcommand)]
+    Schema(schema::SchemaCommand),
+    /// Show the causes and effects of an event across topics
+    Why(why::WhyArgs),
     /// Inspect and abort transactions
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),

@@ -61,8 +61,9 @@ pub use terminal::{
 
 use args::{Cli, Command, TopicSubcommand};
 use commands::{
-    acl, apply, cluster, consume, context, debug, doctor, dump, group, man, partition, produce,
-    queue, quota, security, server, tail, token, topic, transaction, user, version,
+    acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, partition,
+    produce, queue, quota, schema, security, server, tail, token, topic, transaction, user,
+    version, why,
 };
 use lab::bench;
 use terminal::secret::hide_tokens;
@@ -106,6 +107,9 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         }
         Command::Tail(args) => block_on(tail::run(globals, &args)),
         Command::Queue(command) => block_on(queue::run(globals, command)),
+        Command::Key(command) => block_on(key::run(globals, command)),
+        Command::Schema(command) => block_on(schema::run(globals, command)),
+        Command::Why(args) => block_on(why::run(globals, &args)),
         Command::Transaction(command) => block_on(transaction::run(globals, command)),
         Command::Group(command) => block_on(group::run(globals, command)),
         Command::Cluster(command) => block_on(cluster::run(globals, command)),

@@ -14,19 +14,21 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("amqp", &[]),
     ("tls", &["types"]),
     ("auth", &["types"]),
+    ("schema", &["types"]),
     ("raft", &["log", "proto", "state", "types"]),
-    ("core", &["auth", "log", "proto", "raft", "state", "tls", "types"]),
+    ("core", &["auth", "log", "proto", "raft", "schema", "state", "tls", "types"]),
     // Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
     ("broker", &["amqp", "auth", "core", "kafka", "proto", "types"]),
     ("client", &["proto", "tls", "types"]),
     ("testing", &["auth", "broker", "tls", "types"]),
-    ("cli", &["auth", "broker", "client", "log", "tls", "types"]),
+    ("cli", &["auth", "broker", "client", "log", "schema", "tls", "types"]),
     // The checker verifies the other crates, so it must not share code with them.
     ("checker", &[]),
 ];
 
 /// Crates that must not depend on an async runtime or on networking.
-const WITHOUT_RUNTIME: &[&str] = &["types", "state", "log", "kafka", "amqp", "auth", "checker"];
+const WITHOUT_RUNTIME: &[&str] =
+    &["types", "state", "log", "kafka", "amqp", "auth", "schema", "checker"];
 const RUNTIME: &[&str] = &["tokio", "tokio-stream", "tonic", "prost", "futures-util", "openraft"];
 
 struct Manifest {
@@ -106,7 +108,13 @@ fn packages_are_named_after_their_folders() {
 fn pure_and_storage_crates_have_no_async_runtime() {
     for manifest in Manifest::all().iter().filter(|m| WITHOUT_RUNTIME.contains(&&*m.folder)) {
         for name in manifest.dependencies() {
-            assert!(!RUNTIME.contains(&name.as_str()), "{} uses {name}", manifest.folder);
+            // The registry needs prost for its users' Protobuf schemas, not for gRPC.
+            let is_exempt = (&*manifest.folder, name.as_str()) == ("schema", "prost");
+            assert!(
+                is_exempt || !RUNTIME.contains(&name.as_str()),
+                "{} uses {name}",
+                manifest.folder
+            );
         }
     }
 }

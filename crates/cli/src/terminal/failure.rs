@@ -15,6 +15,8 @@ use super::secret::hide_tokens;
 const UNAUTHENTICATED: u8 = 5;
 /// The exit code for a missing permission.
 pub(crate) const DENIED: u8 = 6;
+/// The exit code for an append whose condition does not hold.
+const CONFLICT: u8 = 7;
 
 /// The non-zero exit codes. Scripts depend on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,6 +156,7 @@ impl Failure {
             _ if self.quiet => ExitCode::SUCCESS,
             Exit::Failed if self.is(ErrorCode::Unauthenticated) => UNAUTHENTICATED.into(),
             Exit::Failed if self.is_denied() => DENIED.into(),
+            Exit::Failed if self.is(ErrorCode::ConditionFailed) => CONFLICT.into(),
             exit => exit.into(),
         }
     }

@@ -25,12 +25,18 @@ const IMPORT_OVERRIDES: [(&str, &str); 5] = [
     ("message.timestamp.type", "CreateTime"),
 ];
 
-/// Config overrides that lift the topic's limits on record timestamps during an import. Older
-/// clusters don't have these configs and would reject them. So each override is used only if its
-/// config appears in the backup or in the cluster's defaults.
-const UNBOUNDED_TIMESTAMPS: [(&str, &str); 2] = [
+/// Config overrides that lift the topic's limits on timestamps, writers and contents during an
+/// import. Older clusters don't have these configs and would reject them. So each override is used
+/// only if its config appears in the backup or in the cluster's defaults.
+const LIFTED_LIMITS: [(&str, &str); 7] = [
     ("message.timestamp.after.max.ms", "9223372036854775807"),
     ("message.timestamp.before.max.ms", "9223372036854775807"),
+    // The records bring their versions in a header.
+    ("key.versions", "false"),
+    ("key.partition.delimiter", ""),
+    ("key.schema.validation", "none"),
+    ("value.schema.validation", "none"),
+    ("record.format", "any"),
 ];
 
 /// Checks that the import can proceed. Returns the number of records that an interrupted import left
@@ -147,11 +153,11 @@ pub(super) async fn complete(import: &Import<'_>) -> Result<(), Failure> {
     Ok(client.admin().alter_configs(name, changes).await?)
 }
 
-/// Returns the config overrides that a topic has during an import. The override of a timestamp
+/// Returns the config overrides that a topic has during an import. The override of a lifted
 /// limit is included only if `is_set` returns true for it, which means that the topic sets or
 /// inherits that config.
 fn overrides(is_set: impl Fn(&str) -> bool) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let bounds = UNBOUNDED_TIMESTAMPS.into_iter().filter(move |(key, _)| is_set(key));
+    let bounds = LIFTED_LIMITS.into_iter().filter(move |(key, _)| is_set(key));
     IMPORT_OVERRIDES.into_iter().chain(bounds)
 }
 

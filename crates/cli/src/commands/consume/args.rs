@@ -57,10 +57,14 @@ pub(crate) struct ConsumeArgs {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RecordFormat {
     /// Print each record using a template: %t topic, %p partition, %o offset, %k key, %v value, %h
-    /// headers, %T timestamp, %K key size, %V value size, \n newline
+    /// headers, %T timestamp, %K key size, %V value size, %n key version, \n newline
     #[arg(short, long, value_name = "TEMPLATE", conflicts_with = "json")]
     pub(crate) format: Option<Template>,
     /// Print one JSON object per record, in the format that `produce --json` reads
     #[arg(long)]
     pub(crate) json: bool,
+    /// Print keys and values as they are stored. By default, those with a registered schema are
+    /// decoded, except in JSON output
+    #[arg(long)]
+    pub(crate) raw: bool,
 }

@@ -73,7 +73,7 @@ impl Printer {
             };
             match received.transpose().map_err(|error| consume_failure(error, group))? {
                 Some(Some(batch)) => {
-                    self.write(&batch)?;
+                    self.write(&batch).await?;
                     self.goal.iter_mut().for_each(|goal| goal.observe(&self.consumer));
                 }
                 Some(None) => return Ok(()),
@@ -95,7 +95,7 @@ impl Printer {
 
     /// Prints a batch of records from one partition and marks them for commit. With `--until`, it
     /// stops at the partition's `--until` offset.
-    fn write(&mut self, batch: &[ConsumerRecord]) -> Result<(), Failure> {
+    async fn write(&mut self, batch: &[ConsumerRecord]) -> Result<(), Failure> {
         let Some(first) = batch.first() else { return Ok(()) };
         let name = TopicPartition { topic: first.topic.clone(), partition: first.partition };
         let taken = |record: &&ConsumerRecord| {
@@ -104,7 +104,7 @@ impl Printer {
         let count = batch.iter().take_while(taken).count();
         let (before, after) = batch.split_at(count);
         for record in before {
-            self.sink.write(&consumed(record.clone().into_record()))?;
+            self.sink.print(consumed(record.clone().into_record())).await?;
         }
         self.sink.flush()?;
         before.iter().for_each(ConsumerRecord::mark);

@@ -3,6 +3,7 @@
 mod args;
 mod begin;
 mod bounded;
+mod decoder;
 mod goal;
 mod member;
 mod membership;
@@ -13,6 +14,7 @@ use std::process::ExitCode;
 
 pub(crate) use args::{ConsumeArgs, RecordFormat};
 pub(crate) use bounded::BoundedReader;
+pub(crate) use decoder::parse_registered;
 pub(crate) use sink::Sink;
 pub(crate) use stream::{consumed, print_records};
 
@@ -32,7 +34,7 @@ pub(crate) async fn run(globals: &Globals, args: &ConsumeArgs) -> Result<ExitCod
         None => Interrupt::listen_with_stdout()?,
         Some(_) => Interrupt::listen()?,
     };
-    let sink = Sink::stdout(&args.record_format, globals.output().is_json(), globals.zone());
+    let sink = Sink::stdout(globals, &client, &args.record_format);
     match membership {
         Some(membership) => {
             member::run(&client, args, membership, sink, globals.zone(), &mut interrupt).await?;

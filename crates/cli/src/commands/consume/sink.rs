@@ -2,9 +2,12 @@
 
 use std::io::{self, BufWriter, Stdout, Write};
 
+use tidelog_client::Client;
+
 use super::args::RecordFormat;
+use super::decoder::Decoder;
 use crate::terminal::record::{Consumed, Template};
-use crate::terminal::{Zone, record};
+use crate::terminal::{Globals, Zone, record};
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
@@ -16,6 +19,7 @@ pub(crate) struct Sink<W: Write = Stdout> {
     out: BufWriter<W>,
     encoding: Encoding,
     zone: Zone,
+    decoder: Option<Decoder>,
 }
 
 #[derive(Debug)]
@@ -28,8 +32,34 @@ enum Encoding {
 }
 
 impl Sink {
-    pub(crate) fn stdout(record_format: &RecordFormat, json: bool, zone: Zone) -> Self {
-        Self::new(io::stdout(), record_format, json, zone)
+    pub(crate) fn stdout(globals: &Globals, client: &Client, record_format: &RecordFormat) -> Self {
+        let mut sink =
+            Self::new(io::stdout(), record_format, globals.output().is_json(), globals.zone());
+        // `produce --json` must be able to restore the records from the JSON format.
+        if !record_format.raw && !matches!(sink.encoding, Encoding::Json) {
+            sink.decoder = Some(Decoder::new(client.schemas()));
+        }
+        sink
+    }
+
+    /// Uses `template` unless the user has chosen a format.
+    pub(crate) fn or_template(mut self, template: &str) -> Self {
+        if matches!(self.encoding, Encoding::Value) {
+            self.encoding =
+                Encoding::Template(template.parse().expect("the built-in template is valid"));
+        }
+        self
+    }
+
+    /// Decodes and writes one record.
+    pub(crate) async fn print(&mut self, mut record: Consumed) -> io::Result<()> {
+        if let Some(decoder) = &mut self.decoder {
+            for bytes in [&mut record.content.key, &mut record.content.value].into_iter().flatten()
+            {
+                decoder.decode(bytes).await;
+            }
+        }
+        self.write(&record)
     }
 }
 
@@ -43,11 +73,10 @@ impl<W: Write> Sink<W> {
             None if record_format.json || json => Encoding::Json,
             None => Encoding::Value,
         };
-        Self { out: BufWriter::with_capacity(BUFFER_BYTES, out), encoding, zone }
+        Self { out: BufWriter::with_capacity(BUFFER_BYTES, out), encoding, zone, decoder: None }
     }
 
-    /// Writes one record.
-    pub(crate) fn write(&mut self, record: &Consumed) -> io::Result<()> {
+    fn write(&mut self, record: &Consumed) -> io::Result<()> {
         match &self.encoding {
             Encoding::Value => {
                 self.out.write_all(record.content.value.as_deref().unwrap_or_default())?;
@@ -89,11 +118,12 @@ mod tests {
 
     #[test]
     fn a_value_is_printed_unchanged_on_one_line() {
-        let raw = RecordFormat { format: None, json: false };
+        let raw = RecordFormat { format: None, json: false, raw: false };
         assert_eq!(written(&raw, false, Some(b"\xff\r")), b"\xff\r\n");
         assert_eq!(written(&raw, false, None), b"\n");
         assert!(written(&raw, true, None).starts_with(b"{\"topic\":\"orders\""));
-        let template = RecordFormat { format: Some("%o".parse().unwrap()), json: false };
+        let template =
+            RecordFormat { format: Some("%o".parse().unwrap()), json: false, raw: false };
         assert_eq!(written(&template, false, None), b"1");
     }
 }

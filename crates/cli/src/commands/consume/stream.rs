@@ -47,7 +47,7 @@ pub(crate) async fn print_records(
         };
         match received {
             Ok(Some(record)) => {
-                sink.write(&consumed(record))?;
+                sink.print(consumed(record)).await?;
                 outcomes.succeed();
                 left -= 1;
             }

@@ -54,6 +54,7 @@ pub(super) fn inspect(config: &Settings) -> Vec<Finding> {
         (Endpoint::Amqp, "listener amqp", &config.amqp),
         (Endpoint::Sqs, "listener sqs", &config.sqs),
         (Endpoint::Console, "listener console", &config.console),
+        (Endpoint::Registry, "listener registry", &config.registry),
     ];
     let others =
         others.into_iter().filter_map(|(name, check, it)| Some((name, check, it.bind.as_ref()?)));

@@ -55,7 +55,9 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let queue = args.target.open(client);
     let mut held = Vec::new();
-    let result = receive(globals, &queue, &args, &mut held).await;
+    let result =
+        receive(globals, &queue, &args, Sink::stdout(globals, client, &args.format), &mut held)
+            .await;
     settle(globals, &queue, &mut held, &args.then.action()).await?;
     result
 }
@@ -65,10 +67,10 @@ async fn receive(
     globals: &Globals,
     queue: &Queue,
     args: &ReceiveArgs,
+    mut sink: Sink,
     held: &mut Vec<Receipt>,
 ) -> Result<(), Failure> {
     let interrupt = Interrupt::listen()?;
-    let mut sink = Sink::stdout(&args.format, globals.output().is_json(), globals.zone());
     let (mut left, mut idle_since) = (args.count, Instant::now());
     while left > 0 && !interrupt.is_requested() {
         let wait = args.wait.saturating_sub(idle_since.elapsed()).min(CALL_WAIT);
@@ -80,7 +82,7 @@ async fn receive(
         }
         left = left.saturating_sub(jobs.len());
         let mut receipts: Vec<_> = jobs.iter().map(|job| job.receipt).collect();
-        if let Err(error) = print(&mut sink, jobs) {
+        if let Err(error) = print(&mut sink, jobs).await {
             // The reader may not have seen the records, so they must not be acked.
             settle(globals, queue, &mut receipts, &Then::Release.action()).await?;
             return Err(error.into());
@@ -94,8 +96,10 @@ async fn receive(
     Ok(())
 }
 
-fn print(sink: &mut Sink, jobs: Vec<Job>) -> std::io::Result<()> {
-    jobs.into_iter().try_for_each(|job| sink.write(&consumed(job.record)))?;
+async fn print(sink: &mut Sink, jobs: Vec<Job>) -> std::io::Result<()> {
+    for job in jobs {
+        sink.print(consumed(job.record)).await?;
+    }
     sink.flush()
 }
 

@@ -20,7 +20,8 @@ use crate::terminal::{
 
 /// The modes, in the order of a migration.
 const MODES: [&str; 4] = ["off", "accept", "prefer", "require"];
-const LISTENERS: [&str; 7] = ["client", "internal", "http", "kafka", "amqp", "sqs", "console"];
+const LISTENERS: [&str; 8] =
+    ["client", "internal", "http", "kafka", "amqp", "sqs", "console", "registry"];
 
 const COLUMNS: &[Column] = &[
     Column::number("BROKER"),

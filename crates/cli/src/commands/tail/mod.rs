@@ -54,9 +54,9 @@ pub(crate) async fn run(globals: &Globals, args: &TailArgs) -> Result<ExitCode, 
         // record dropped here cannot be among the newest of the whole topic.
         last = newest::newest(vec![last, read], number);
     }
-    let mut sink = Sink::stdout(&args.record_format, globals.output().is_json(), globals.zone());
-    for record in &last {
-        sink.write(record)?;
+    let mut sink = Sink::stdout(globals, &client, &args.record_format);
+    for record in last {
+        sink.print(record).await?;
     }
     // Follow each existing partition from where the read above ended. Read any partition that is
     // added later from its beginning.

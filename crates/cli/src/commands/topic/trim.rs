@@ -63,7 +63,10 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
     }
     let starts: Vec<_> = plans.iter().map(|plan| plan.log_start).collect();
     let items = plans.into_iter().map(|plan| (plan.partition, Some(plan.before)));
-    let results = client.admin().trim_partitions(items).await;
+    let results = match args.force {
+        true => client.admin().force_trim_partitions(items).await,
+        false => client.admin().trim_partitions(items).await,
+    };
     let mut outcomes = Outcomes::default();
     let mut trimmed = Vec::new();
     for ((partition, result), before) in results.into_iter().zip(starts) {

@@ -199,7 +199,7 @@ fn welcome(
     }
     text.push('\n');
     text += &front_ends.notes();
-    text += &front_ends.queue_urls(access.is_some());
+    text += &front_ends.client_urls(access.is_some());
     let servers = cluster.kafka_bootstrap().join(",");
     text += &format!("to connect a Kafka client, set bootstrap.servers={servers}\n");
     // Commands connect to the default ports automatically, so `-b` is only needed for other ports.

@@ -1,4 +1,4 @@
-//! The Kafka, AMQP, SQS and console ports of `tidelog dev`.
+//! The Kafka, AMQP, SQS, schema registry and console ports of `tidelog dev`.
 
 use std::net::Ipv4Addr;
 
@@ -18,6 +18,7 @@ pub(super) struct FrontEnds {
     pub(super) kafka: Ports,
     amqp: Ports,
     sqs: Ports,
+    registry: Ports,
     /// Only broker 1 has a console.
     console: Ports,
 }
@@ -34,6 +35,7 @@ impl FrontEnds {
             kafka: ports("Kafka", 9092, nodes)?,
             amqp: ports("AMQP", 5672, nodes)?,
             sqs: ports("SQS", 9324, nodes)?,
+            registry: ports("the schema registry", 8081, nodes)?,
             console: ports("the console", 8080, 1)?,
         })
     }
@@ -46,6 +48,7 @@ impl FrontEnds {
             let listeners = [
                 (Endpoint::Amqp, &self.amqp),
                 (Endpoint::Sqs, &self.sqs),
+                (Endpoint::Registry, &self.registry),
                 (Endpoint::Console, &self.console),
             ];
             for (name, ports) in listeners.into_iter().filter(|(_, it)| index < it.ports.len()) {
@@ -58,7 +61,7 @@ impl FrontEnds {
 
     /// Returns the lines that list the ports which are not the default.
     pub(super) fn notes(&self) -> String {
-        let notes = [&self.kafka, &self.amqp, &self.sqs, &self.console]
+        let notes = [&self.kafka, &self.amqp, &self.sqs, &self.registry, &self.console]
             .into_iter()
             .flat_map(|it| &it.notes);
         notes.map(|note| format!("{note}\n")).collect()
@@ -69,17 +72,18 @@ impl FrontEnds {
         format!("http://{}", self.console.address(0))
     }
 
-    /// Returns the lines that tell AMQP and SQS clients where to connect.
-    pub(super) fn queue_urls(&self, tls: bool) -> String {
+    /// Returns the lines that tell AMQP, SQS and schema registry clients where to connect.
+    pub(super) fn client_urls(&self, tls: bool) -> String {
         let secure = if tls { "s" } else { "" };
         let urls = |scheme: &str, ports: &Ports| {
             let url = |index| format!("{scheme}{secure}://{}", ports.address(index));
             (0..ports.ports.len()).map(url).collect::<Vec<_>>().join(" ")
         };
         format!(
-            "AMQP 0-9-1 is at {}\nSQS is at {}\n",
+            "AMQP 0-9-1 is at {}\nSQS is at {}\nthe schema registry is at {}\n",
             urls("amqp", &self.amqp),
-            urls("http", &self.sqs)
+            urls("http", &self.sqs),
+            urls("http", &self.registry)
         )
     }
 }

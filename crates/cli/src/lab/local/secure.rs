@@ -68,9 +68,14 @@ fn configure(broker: &Broker, directory: &Directory) -> Result<(), Failure> {
     let failed = |err| Failure::because(format!("cannot update {}", path.display()), &err);
     let mut text = std::fs::read_to_string(path).map_err(failed)?;
     text += &format!("\n[security]\n{}", security_section(directory.admin_token_hash()?));
-    for name in
-        [Endpoint::Client, Endpoint::Internal, Endpoint::Kafka, Endpoint::Amqp, Endpoint::Sqs]
-    {
+    for name in [
+        Endpoint::Client,
+        Endpoint::Internal,
+        Endpoint::Kafka,
+        Endpoint::Amqp,
+        Endpoint::Sqs,
+        Endpoint::Registry,
+    ] {
         text += &format!("\n[listener.{name}.tls]\n{}", directory.tls_section(broker.id(), name));
     }
     std::fs::write(path, text).map_err(failed)

@@ -1,11 +1,13 @@
 //! The templates of `consume -f`.
 //!
 //! `%t` topic, `%p` partition, `%o` offset, `%k` key, `%v` value, `%h` headers as comma-separated
-//! `name=value`, `%T` timestamp, `%K` and `%V` the key and value size in bytes (-1 for null), `%%`
-//! a percent sign. `\n`, `\r`, `\t`, `\0`, `\\` and `\xHH` work as in C. No newline is appended.
+//! `name=value`, `%T` timestamp, `%K` and `%V` the key and value size in bytes (-1 for null), `%n`
+//! the key's version, `%%` a percent sign. `\n`, `\r`, `\t`, `\0`, `\\` and `\xHH` work as in C. No newline is appended.
 
 use std::io;
 use std::str::FromStr;
+
+use tidelog_types::key;
 
 use super::Consumed;
 use crate::terminal::Zone;
@@ -28,6 +30,7 @@ enum Part {
     Time,
     KeyBytes,
     ValueBytes,
+    Version,
 }
 
 impl Template {
@@ -59,6 +62,14 @@ impl Template {
                 Part::Time => out.write_all(zone.show(record.timestamp).as_bytes())?,
                 Part::KeyBytes => write_size(out, content.key.as_deref())?,
                 Part::ValueBytes => write_size(out, content.value.as_deref())?,
+                Part::Version => {
+                    let header = content.headers.iter().rfind(|(name, _)| name == key::VERSION);
+                    write!(
+                        out,
+                        "{}",
+                        header.and_then(|it| it.1.as_deref()).map_or(0, key::version_in)
+                    )?;
+                }
             }
         }
         Ok(())
@@ -108,10 +119,11 @@ fn part(letter: Option<char>) -> Result<Option<Part>, String> {
         Some('T') => Part::Time,
         Some('K') => Part::KeyBytes,
         Some('V') => Part::ValueBytes,
+        Some('n') => Part::Version,
         letter => {
             let letter = letter.map(String::from).unwrap_or_default();
             return Err(format!(
-                "%{letter} is not a template field: use %t %p %o %k %v %h %T %K %V or %%"
+                "%{letter} is not a template field: use %t %p %o %k %v %h %T %K %V %n or %%"
             ));
         }
     }))
