@@ -1,15 +1,17 @@
 //! Runs the shop on an existing cluster until Ctrl-C, so that its console has something to show.
 //!
 //! Beside the four services, a queue on the same topic sends receipts. Some of them fail, and become
-//! dead letters.
+//! dead letters. The checkout takes an order per second.
 
 use std::time::Duration;
 
 use tidelog::demo::connect;
+use tidelog_client::keys::Token;
 use tidelog_client::queue::NewQueue;
 use tidelog_client::{Client, HandlerError, ReadRecord};
 use tokio::time::sleep;
 
+use crate::checkout::Checkout;
 use crate::process::{Launcher, Process};
 use crate::scenario::{CONSUMERS, TOPIC, create_topic};
 use crate::services::Kind;
@@ -57,8 +59,23 @@ pub(crate) async fn run(bootstrap: &[String]) -> Result<(), Error> {
         ended = order.ended(Duration::from_secs(ORDERS.into())) => ended?,
         failed = watch(&mut services) => return Err(failed),
         ended = send_receipts(&client) => ended?,
+        ended = check_out(&client) => ended?,
     }
     Ok(())
+}
+
+/// Places orders and performs their steps. After a restart, the orders that exist change nothing.
+async fn check_out(client: &Client) -> Result<(), Error> {
+    let checkout = Checkout::new(client);
+    let _projection = checkout.open().await?;
+    let place = async {
+        for number in 0..ORDERS {
+            let is_new = checkout.place(number, Duration::from_secs(10)).await? != Token::default();
+            sleep(Duration::from_secs(is_new.into())).await;
+        }
+        Ok(())
+    };
+    tokio::try_join!(place, checkout.orchestrate(None)).map(drop)
 }
 
 /// Returns the error of the first service that exits.

@@ -1,6 +1,7 @@
 //! A shop with four services on a cluster of three brokers. The order service publishes events, and
 //! three consumer groups process them. The example kills an inventory process and a broker along
-//! the way, and then checks that each service processed every order exactly once.
+//! the way, and then checks that each service processed every order exactly once. The `checkout`
+//! follows, with event-sourced stock and a saga per order.
 //!
 //! ```text
 //! cargo run --release --example shop
@@ -13,6 +14,7 @@
 #![expect(clippy::print_stdout, reason = "the example prints its progress")]
 
 mod audit;
+mod checkout;
 mod event;
 mod journal;
 mod live;
@@ -55,6 +57,9 @@ enum Role {
         #[command(flatten)]
         args: services::Args,
     },
+    /// Perform the steps of the checkout's sagas
+    #[command(hide = true)]
+    Orchestrator(checkout::orchestrator::Args),
 }
 
 /// The arguments of the scenario.
@@ -66,6 +71,9 @@ pub(crate) struct ScenarioArgs {
     /// Seconds to spread the orders over
     #[arg(long, default_value_t = 8)]
     seconds: u32,
+    /// Number of orders to check out afterwards, each as a saga
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(100..=100_000))]
+    checkouts: u32,
     /// Run the order and inventory services in Python; `TIDELOG_PYTHON` sets the interpreter
     #[arg(long)]
     python: bool,
@@ -114,11 +122,11 @@ async fn run(args: Args) -> Result<ExitCode, Error> {
     if let Some(bootstrap) = &args.live {
         return live::run(bootstrap).await.map(|()| ExitCode::SUCCESS);
     }
-    let Some(Role::Service { kind, args }) = args.role else {
-        let audit = scenario::run(&args.scenario).await?;
-        println!("\n{audit}");
-        return Ok(if audit.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
-    };
-    services::run(kind, &args).await?;
+    match args.role {
+        Some(Role::Service { kind, args }) => services::run(kind, &args).await?,
+        Some(Role::Orchestrator(args)) => checkout::orchestrator::run(args).await?,
+        None if scenario::run(&args.scenario).await? => {}
+        None => return Ok(ExitCode::FAILURE),
+    }
     Ok(ExitCode::SUCCESS)
 }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::audit::Audit;
 use crate::process::{Launcher, Process};
 use crate::services::Kind;
-use crate::{Error, ScenarioArgs, journal};
+use crate::{Error, ScenarioArgs, checkout, journal};
 
 const BROKERS: u32 = 3;
 const PARTITIONS: u32 = 6;
@@ -26,8 +26,9 @@ const ORDERS_PER_PRODUCT: u32 = 40;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
-/// Runs the scenario. All child processes are stopped when it ends or is interrupted.
-pub(crate) async fn run(args: &ScenarioArgs) -> Result<Audit, Error> {
+/// Runs the scenario, and returns whether its audits passed. All child processes are stopped when it
+/// ends or is interrupted.
+pub(crate) async fn run(args: &ScenarioArgs) -> Result<bool, Error> {
     let temporary = tempfile::Builder::new().prefix("tidelog-shop-").tempdir()?;
     let dir = match &args.dir {
         Some(dir) => std::path::absolute(dir)?,
@@ -45,13 +46,13 @@ pub(crate) async fn run(args: &ScenarioArgs) -> Result<Audit, Error> {
         }
         result = run_in(args, &dir) => result,
     };
-    if !result.as_ref().is_ok_and(Audit::passed) && args.dir.is_none() {
+    if !matches!(result, Ok(true)) && args.dir.is_none() {
         println!("logs and journals are kept in {}", temporary.keep().display());
     }
     result
 }
 
-async fn run_in(args: &ScenarioArgs, dir: &Path) -> Result<Audit, Error> {
+async fn run_in(args: &ScenarioArgs, dir: &Path) -> Result<bool, Error> {
     let started = Instant::now();
     let say = |what: &str| println!("== {:>5.1} s  {what}", started.elapsed().as_secs_f64());
     let mut cluster = LocalCluster::create(&Setup::new(dir, BROKERS)?)?;
@@ -108,7 +109,10 @@ async fn run_in(args: &ScenarioArgs, dir: &Path) -> Result<Audit, Error> {
         service.stop(TIMEOUT).await?;
     }
     say("every service has left its group");
-    Ok(Audit::read(&launcher, &CONSUMERS)?)
+    let audit = Audit::read(&launcher, &CONSUMERS)?;
+    println!("\n{audit}\n");
+    say(&format!("checking out {} orders, each as a saga", args.checkouts));
+    Ok(audit.passed() && checkout::drill::run(&client, &launcher.bootstrap, args.checkouts).await?)
 }
 
 /// Creates the topic with the cluster's default of three replicas, unless it exists.
