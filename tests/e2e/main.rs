@@ -50,6 +50,7 @@ mod handlers;
 mod hostile;
 mod joins;
 mod kafka_client;
+mod keys;
 mod kills;
 mod languages;
 mod latencies;

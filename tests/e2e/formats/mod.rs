@@ -7,6 +7,7 @@
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
 //! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
 
+mod events;
 mod journal;
 mod kafka;
 mod queues;
@@ -84,6 +85,9 @@ async fn data_of_every_format_is_read() {
         if expected.contains(queues::IN_LOG) {
             queues::check(&stage);
         }
+        if expected.contains(events::IN_LOG) {
+            events::check(&stage);
+        }
 
         // The log must also accept writes, starting at the next offset.
         let records = expected.lines().filter(|line| line.contains("\"orders\"")).count();
@@ -101,7 +105,7 @@ async fn data_of_every_format_is_read() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_now_is_among_them() {
     // With one coordinator, one snapshot holds all groups.
-    let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"8KiB\"\n\
+    let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"12KiB\"\n\
                  [groups]\ncoordinators = 1\n";
     let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
     let kafka_address = kafka::enable(&mut stage, security::variables());
@@ -126,7 +130,8 @@ async fn what_is_written_now_is_among_them() {
         "a format has changed: UPDATE=1 adds a folder to {}",
         home().display()
     );
-    let names = [kafka::IN_LOG, security::IN_LOG, transactions::IN_LOG, queues::IN_LOG];
+    let names =
+        [kafka::IN_LOG, security::IN_LOG, transactions::IN_LOG, queues::IN_LOG, events::IN_LOG];
     let is_log_only = !names.iter().any(|name| in_snapshot(data, "", name));
     assert!(is_log_only, "a snapshot has replaced the last log entries: run the test again");
     let folder = home().join((folders().len() + 1).to_string());
@@ -177,11 +182,13 @@ async fn write(stage: &Stage, kafka_address: &str, secrets: &Path) -> String {
     security::write(stage, secrets, security::IN_SNAPSHOT);
     transactions::write(stage, kafka_address, transactions::IN_SNAPSHOT).await;
     queues::write(stage, queues::IN_SNAPSHOT).await;
+    events::write(stage, events::IN_SNAPSHOT);
     kafka::write(stage, kafka_address, kafka::IN_SNAPSHOT).await;
     snapshots(stage).await;
     kafka::write(stage, kafka_address, kafka::IN_LOG).await;
     transactions::write(stage, kafka_address, transactions::IN_LOG).await;
     queues::write(stage, queues::IN_LOG).await;
+    events::write(stage, events::IN_LOG);
     security::write(stage, secrets, security::IN_LOG);
     answers(stage, true)
 }
@@ -298,7 +305,7 @@ fn copy(from: &Path, to: &Path) {
 
 /// Files that the broker recreates: the metadata view, which is derived from the log, and the lock
 /// file.
-const MADE_AGAIN: [&str; 3] = ["view", "view.aside", "lock"];
+const MADE_AGAIN: [&str; 4] = ["index", "view", "view.aside", "lock"];
 
 /// All files under `dir`, except those in [`MADE_AGAIN`].
 fn files(dir: &Path) -> Vec<PathBuf> {

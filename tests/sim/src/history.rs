@@ -104,6 +104,8 @@ pub(crate) struct History {
     pub(crate) transactions: Recorder,
     /// What the clients of the queue did.
     pub(crate) queues: Figures,
+    /// What the clients of the versioned topic did.
+    pub(crate) keys: Figures,
     /// Cluster membership changes.
     pub(crate) changes: Changes,
     /// What the Kafka clients did.

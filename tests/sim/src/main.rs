@@ -9,7 +9,7 @@
 //!
 //! 1. `plan` derives the cluster, the workload and the fault schedule from the seed.
 //! 2. `simulation` advances all hosts in small steps of simulated time. Clients (`workload`,
-//!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `transactions`, `queues`,
+//!    `producing`, `reading`, `grouping`, `viewing`, `trimming`, `transactions`, `queues`, `keys`,
 //!    `steward`, `kafka`) record what they observe in the `history`. Between steps, `faults` injects faults and
 //!    `observer` inspects the disks.
 //! 3. For the last third of the load all faults are healed, and the cluster must recover.
@@ -43,6 +43,7 @@ mod index_store;
 mod invariants;
 #[cfg(tokio_unstable)]
 mod kafka;
+mod keys;
 #[cfg(tokio_unstable)]
 mod logs;
 #[cfg(tokio_unstable)]

@@ -91,6 +91,10 @@ pub(crate) struct Plan {
     pub(crate) transactions: bool,
     /// Whether there is a queue.
     pub(crate) queues: bool,
+    /// Whether there is a versioned topic.
+    pub(crate) keys: bool,
+    /// Whether that topic is the main workload.
+    pub(crate) has_only_keys: bool,
     /// The maximum pause between a producer's rounds.
     pub(crate) pause_ms_max: u64,
     /// The interval between liveness probes of a peer.
@@ -115,8 +119,15 @@ impl Plan {
     /// Keeps the cluster and the faults, but runs only a queue and a light load of plain records.
     pub(crate) fn focus_on_queues(&mut self) {
         (self.groups, self.views, self.trims, self.transactions) = (false, false, false, false);
-        (self.queues, self.kafka) = (true, None);
+        (self.queues, self.keys, self.kafka) = (true, false, None);
         (self.producers, self.partitions, self.records_per_second) = (1, 1, 25);
+    }
+
+    /// Keeps the cluster and the faults, but runs only conditional appends and a few plain records.
+    pub(crate) fn focus_on_keys(&mut self) {
+        self.focus_on_queues();
+        (self.queues, self.keys, self.records_per_second) = (false, true, 5);
+        self.has_only_keys = true;
     }
 
     /// Derives the plan for `seed` with a load of duration `length`. `calm` disables faults.
@@ -154,6 +165,8 @@ impl Plan {
             trims: sleep.percent(30),
             transactions: Dice::new(seed, "transactions").percent(40),
             queues: Dice::new(seed, "queues").percent(40),
+            keys: Dice::new(seed, "keys").percent(40),
+            has_only_keys: false,
             latency_ms_max: dice.pick(&[2, 5, 20]),
             flush_ms_max: dice.pick(&[1, 5, 20]),
             heal,

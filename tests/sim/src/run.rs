@@ -42,6 +42,9 @@ struct Arguments {
     /// Give every seed a queue, in place of its groups, transactions and other optional workloads
     #[arg(long, conflicts_with_all = ["canaries", "report"])]
     only_queues: bool,
+    /// Like --only-queues, for conditional appends and reads by key
+    #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues"])]
+    only_keys: bool,
     /// Print the plan only on a violation, and omit network and disk operations from the trace
     #[arg(long, conflicts_with = "seeds")]
     brief: bool,
@@ -88,6 +91,7 @@ pub(crate) fn main() -> ExitCode {
         (Some(seed), _, _) => run_seed(seed, &arguments),
         (None, Some(seeds), _) => {
             let flag = arguments.only_queues.then_some("--only-queues");
+            let flag = flag.or(arguments.only_keys.then_some("--only-keys"));
             range::run(seeds, arguments.seconds, flag, jobs).tell()
         }
         (None, None, Some(seeds)) => report::run(seeds, arguments.seconds, jobs),
@@ -106,6 +110,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
     plan.kafka.take_if(|_| arguments.no_kafka);
     if arguments.only_queues {
         plan.focus_on_queues();
+    } else if arguments.only_keys {
+        plan.focus_on_keys();
     }
     let history = Shared::default();
     end_at_a_panic(seed, &plan, &history, &trace, arguments.trace.clone());

@@ -38,6 +38,9 @@ const COMPARE_EVERY: Duration = Duration::from_secs(1);
 /// A run with fewer acks is void.
 const ACKED_MIN: usize = 1_000;
 
+/// The same limit for the appends of a run with `--only-keys`.
+const KEY_VERSIONS_MIN: u64 = 100;
+
 /// A run with fewer faults is void.
 const FAULTS_MIN: u32 = 3;
 
@@ -66,8 +69,11 @@ pub(crate) struct Report {
     transactions: Figures,
     /// What the clients of the queue did.
     queues: Figures,
+    /// What the clients of the versioned topic did.
+    keys: Figures,
     /// Whether a replica with a torn tail was still waiting for an absent replica after healing.
     waited_with_torn_tail: bool,
+    has_only_keys: bool,
     simulated: Duration,
 }
 
@@ -79,7 +85,11 @@ impl Report {
         }
         let fired: u32 = self.fired.values().sum();
         let why = |few: bool, what: &str| few.then(|| format!("too few {what}"));
-        why(self.acked < ACKED_MIN, "acks").or_else(|| why(fired < FAULTS_MIN, "faults"))
+        let has_few_acks = match self.has_only_keys {
+            true => self.keys.get("key versions").unwrap_or(0) < KEY_VERSIONS_MIN,
+            false => self.acked < ACKED_MIN,
+        };
+        why(has_few_acks, "acks").or_else(|| why(fired < FAULTS_MIN, "faults"))
     }
 }
 
@@ -89,6 +99,7 @@ impl Report {
         let mut figures = self.kafka.clone();
         figures.add(self.transactions.clone());
         figures.add(self.queues.clone());
+        figures.add(self.keys.clone());
         // The report needs these figures even if no seed had Kafka clients.
         figures.count("Kafka records acked", 0);
         figures.count("Kafka records read", 0);
@@ -132,6 +143,9 @@ impl fmt::Display for Report {
         }
         if let Some(finished) = self.queues.get("jobs finished") {
             write!(f, ", {finished} jobs finished")?;
+        }
+        if let Some(versions) = self.keys.get("key versions") {
+            write!(f, ", {versions} key versions")?;
         }
         if to_join + to_leave > 0 {
             let Changes { joined, called_off, drained, removed } = changes;
@@ -212,6 +226,8 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         kafka: history.kafka.clone(),
         transactions: history.transactions.figures.clone(),
         queues: history.queues.clone(),
+        keys: history.keys.clone(),
+        has_only_keys: plan.has_only_keys,
         waited_with_torn_tail: trace.look(|text| {
             (plan.wipes() || torn_tail_wait::blocked_a_repair(plan.heal, text))
                 && torn_tail_wait::outlasted(plan.heal, text)
@@ -272,6 +288,9 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
         }
         if stage.plan.trims {
             clients.spawn_local(stage.clone().keep_ledger());
+        }
+        if stage.plan.keys {
+            clients.spawn_local(stage.clone().run_keys());
         }
         if stage.plan.queues {
             clients.spawn_local(stage.clone().run_queues());

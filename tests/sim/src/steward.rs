@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::{COORDINATORS, REPLICAS};
 use crate::dice::Dice;
 use crate::invariants::the_removed_hold_nothing::{self, Seen, SeenPartition};
+use crate::keys::REGISTERS;
 use crate::queues::{DEAD_JOBS, JOBS};
 use crate::roster::Roster;
 use crate::transactions::{ACCOUNTS, COPIES};
@@ -211,6 +212,7 @@ impl Stage {
             (self.plan.transactions, COPIES),
             (self.plan.queues, JOBS),
             (self.plan.queues, DEAD_JOBS),
+            (self.plan.keys, REGISTERS),
         ];
         let others = others.into_iter().filter_map(|(is_there, topic)| is_there.then_some(topic));
         for topic in [TOPIC].into_iter().chain(others) {

@@ -8,11 +8,12 @@
 use std::time::Duration;
 
 /// The invariants that the wait can violate.
-pub(crate) const AVAILABILITY: [&str; 7] = [
+pub(crate) const AVAILABILITY: [&str; 8] = [
     "healed_partitions_take_writes",
     "healed_metadata_take_writes",
     "healed_groups_answer",
     "healed_transactions_commit",
+    "keys_recover",
     "queues_drain",
     "readers_recover",
     "transactions_end",

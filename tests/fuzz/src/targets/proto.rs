@@ -103,6 +103,14 @@ messages! {
     SettleOperation, PeerSettlement, InspectOperation, ReviveOperation, AppendUniqueOperation,
     DispatchResponse, LeasedRecord,
     ReportActivityRequest, ReportActivityResponse, LatencyBucket, ActivityOfReplica, ActivityOfGroup,
+    KeyAppendRequest, KeyAppendRecord, Condition, KeyAppendResponse, KeysAppended, Conflict,
+    FailedCondition, Freshness, KeyRecord, KeyGetRequest, KeyGetResponse, KeyHistoryRequest,
+    KeyHistoryResponse, KeyScanRequest, KeyScanResponse, KeyWatchRequest, KeyWatchResponse,
+    WaitForGroupRequest, WaitForGroupResponse, Schema, SchemaReference, RegisterSchemaRequest,
+    RegisterSchemaResponse, GetSchemaRequest, GetSchemaResponse, SchemaDependency,
+    ListSubjectsRequest, ListSubjectsResponse, SubjectSummary, DeleteSubjectRequest,
+    DeleteSubjectResponse, ConfigureSubjectRequest, ConfigureSubjectResponse, RecordPosition,
+    TraceEventRequest, TraceEventResponse, TracedEvent,
 }
 
 /// The first two input bytes select the message type, and the rest is the message. The low byte is
