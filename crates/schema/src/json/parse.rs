@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::{Json, Number};
 use crate::error::quote;
+use crate::limits::DEPTH_MAX;
 
 /// Parses one value whose arrays and objects nest at most `depth_max` deep.
 ///
@@ -27,7 +28,8 @@ impl<'a> Parser<'a> {
     fn value(&mut self, depth: usize) -> Result<Json<'a>, String> {
         match self.peek_token() {
             Some(b'[' | b'{') if depth == self.depth_max => {
-                Err(format!("values are nested more than {depth} levels deep"))
+                // A schema's limit is higher, because each of its types takes several levels.
+                Err(format!("types or values are nested more than {DEPTH_MAX} levels deep"))
             }
             Some(b'[') => self.array(depth + 1),
             Some(b'{') => self.object(depth + 1),
