@@ -40,6 +40,8 @@ pub(crate) struct Model {
     root: NodeId,
     /// The nodes that have a `default`.
     defaults: BTreeSet<NodeId>,
+    /// An upper bound on the size of the compiled regular expressions.
+    pub(crate) pattern_bytes: usize,
 }
 
 #[derive(Debug)]

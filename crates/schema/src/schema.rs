@@ -67,6 +67,16 @@ impl Schema {
         }
     }
 
+    /// The most memory that the schema's compiled regular expressions take. Unlike its other parts,
+    /// they can be far larger than its text.
+    #[must_use]
+    pub const fn pattern_bytes(&self) -> usize {
+        match &self.model {
+            Model::Json(model) => model.pattern_bytes,
+            Model::Avro(_) | Model::Protobuf(_) => 0,
+        }
+    }
+
     /// The language that the schema is written in.
     #[must_use]
     pub fn format(&self) -> SchemaFormat {

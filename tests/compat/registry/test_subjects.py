@@ -282,3 +282,13 @@ def test_the_acls_of_a_topic_govern_its_subjects(secured: SecuredTidelog) -> Non
             with fails(40301):
                 outsider.get_schema(schema_id)
         assert outsider.get_subjects() == []
+
+
+@pytest.mark.slow
+def test_only_a_cluster_administrator_chooses_an_id(secured: SecuredTidelog) -> None:
+    topic = unique("topic")
+    body = {"schema": V1.schema_str, "id": 2**31 - 1, "version": 1}
+    with connect(secured, login=new_user(secured, "all", topic)) as owner:
+        owner.update_mode(f"{topic}-value", "IMPORT")
+        with fails(40301, "AlterConfigs"):
+            owner._rest_client.post(f"subjects/{topic}-value/versions", body=body)

@@ -37,7 +37,12 @@ pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<(Model, S
     let compiler = Compiler {
         resources,
         patterns: Patterns::default(),
-        model: Model { nodes: vec![Node::Any], root: ANY, defaults: BTreeSet::new() },
+        model: Model {
+            nodes: vec![Node::Any],
+            root: ANY,
+            defaults: BTreeSet::new(),
+            pattern_bytes: 0,
+        },
         ids: HashMap::new(),
         queue: Vec::new(),
     };
@@ -63,7 +68,7 @@ impl<'a> Compiler<'a> {
             }
         }
         shorten_references(&mut self.model)?;
-        Ok(self.model)
+        Ok(Model { pattern_bytes: self.patterns.bytes, ..self.model })
     }
 
     /// Returns the id that the subschema will have.

@@ -34,7 +34,7 @@ impl Pattern {
 #[derive(Default)]
 pub(super) struct Patterns {
     compiled: HashMap<String, Arc<Pattern>>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Patterns {

@@ -150,3 +150,9 @@ fn payloads_may_nest_up_to_the_limit() {
         }
     }
 }
+
+#[test]
+fn a_short_schema_reports_the_size_of_its_patterns() {
+    assert!(parse(Json, r#"{"pattern":"a{3000}"}"#).pattern_bytes() > 30_000);
+    assert_eq!(parse(Json, r#"{"type":"string"}"#).pattern_bytes(), 0);
+}

@@ -24,7 +24,7 @@ pub(crate) struct ParsedSchemas {
 
 #[derive(Debug, Default)]
 struct Cache {
-    /// Each schema by its GUID, with the size of its texts and the time of its last use.
+    /// Each schema by its GUID, with the size of its texts and patterns, and the time of its last use.
     schemas: BTreeMap<u128, (Arc<Schema>, usize, u64)>,
     bytes: usize,
     clock: u64,
@@ -59,7 +59,11 @@ impl ParsedSchemas {
         let dependencies = dependencies(tables, &stored.references)?;
         let schema = Arc::new(parse(stored.format, &stored.text, &dependencies)?);
         let bytes = stored.text.len() + dependencies.iter().map(|it| it.text.len()).sum::<usize>();
-        self.cache.locked().insert(stored.guid, Arc::clone(&schema), bytes);
+        self.cache.locked().insert(
+            stored.guid,
+            Arc::clone(&schema),
+            bytes + schema.pattern_bytes(),
+        );
         Ok(schema)
     }
 }

@@ -13,7 +13,7 @@ use super::change::{Outcome, check_writable};
 use super::read::{existing_versions, version, versions};
 use super::{Deleted, Problem, Registry, RegistryError, Response, Version, parsed};
 use crate::api::Class;
-use crate::auth::Operation;
+use crate::auth::{Operation, Resource};
 use crate::limits;
 use crate::security::audit::changes::Change;
 
@@ -115,6 +115,10 @@ impl Registry<'_> {
     ) -> Response<'a, Version> {
         Box::pin(async move {
             self.authorize(Operation::Write, subject)?;
+            if import.id.is_some() {
+                // All subjects share the ids, and the highest one would leave none for them.
+                self.session.authorize(Operation::AlterConfigs, Resource::Cluster)?;
+            }
             let _permit = self.session.admit(Class::Schema)?;
             let audit = Change::new("RegisterSchema", "Subject", subject, "");
             self.change(audit, |tables| {

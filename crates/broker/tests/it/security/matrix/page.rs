@@ -18,7 +18,8 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 - `Create` on the cluster allows creating any topic, and `IdempotentWrite` on the cluster allows getting a producer id.
 - Producing in a transaction also needs `Write` on the transactional id.
 - For a queue, the topic is the queue's topic, and the group is `queue.NAME`. `RedriveQueue` writes to the queue and reads its dead-letter queue. [Queues](queues.md#security) has the rules for dead-letter queues and existing topics, and the pages on [AMQP](amqp.md#security) and [SQS](sqs.md#security) have their errors and the other cases.
-- The ACLs of topic `T` govern the subjects `T-key` and `T-value`. Any other subject counts as a topic of the same name. A schema that is read by id needs `Describe` for one of its subjects, and a reference needs it for the subject that it names.
+- The ACLs of topic `T` govern the subjects `T-key` and `T-value`. Any other subject counts as a topic of the same name. A schema that is read by id needs `Describe` for one of its subjects, and a reference needs it for the subject that it names. `GetSchema` includes the texts of a schema's references. Importing a schema with its id also needs `AlterConfigs` on the cluster.
+- A failed `Append` tells its writer the versions of the keys in its conditions, even without `Read`.
 - A read with a token and a consumer group also needs `Describe` on that group and on the token's topics. `TraceEvent` searches only the topics that the caller may read.
 - An exchange is the topic `exchange.NAME`. A binding or a move task reads its source and writes to its destination.
 - A share group also needs `Read` on each topic that it consumes, or whose offsets it changes.
