@@ -1,6 +1,7 @@
 //! Turns keys and values that have a registered schema into JSON.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tidelog_client::schemas::{Registered, SchemaId, Schemas};
@@ -10,6 +11,9 @@ use tidelog_schema::{Dependency, InvalidSchema, Schema};
 /// id, and must not cost a call for each record.
 const UNKNOWN_IDS_MAX: usize = 32;
 
+/// How long no id is looked up after the registry was unavailable. Each lookup would stall the output.
+const FAILURE_PAUSE: Duration = Duration::from_secs(30);
+
 /// Decodes records, and keeps the schemas that it has fetched.
 #[derive(Debug)]
 pub(super) struct Decoder {
@@ -17,21 +21,29 @@ pub(super) struct Decoder {
     /// `None` for an id that the registry does not have, or does not show to this client.
     schemas: BTreeMap<SchemaId, Option<Schema>>,
     unknown_ids: usize,
+    failed_at: Option<Instant>,
 }
 
 impl Decoder {
     pub(super) const fn new(registry: Schemas) -> Self {
-        Self { registry, schemas: BTreeMap::new(), unknown_ids: 0 }
+        Self { registry, schemas: BTreeMap::new(), unknown_ids: 0, failed_at: None }
     }
 
     /// Replaces `bytes` with JSON if they conform to the schema whose id they start with.
     pub(super) async fn decode(&mut self, bytes: &mut Bytes) {
         let Some((id @ SchemaId(1..), payload)) = SchemaId::split_prefix(bytes) else { return };
-        if !self.schemas.contains_key(&id) && self.unknown_ids < UNKNOWN_IDS_MAX {
-            let schema =
-                self.registry.by_id(id).await.ok().and_then(|it| parse_registered(&it).ok());
-            self.unknown_ids += usize::from(schema.is_none());
-            self.schemas.insert(id, schema);
+        if !self.schemas.contains_key(&id)
+            && self.unknown_ids < UNKNOWN_IDS_MAX
+            && self.failed_at.is_none_or(|at| at.elapsed() >= FAILURE_PAUSE)
+        {
+            match self.registry.by_id(id).await {
+                Err(error) if error.is_retriable() => self.failed_at = Some(Instant::now()),
+                found => {
+                    let schema = found.ok().and_then(|it| parse_registered(&it).ok());
+                    self.unknown_ids += usize::from(schema.is_none());
+                    self.schemas.insert(id, schema);
+                }
+            }
         }
         if let Some(json) =
             self.schemas.get(&id).and_then(|schema| schema.as_ref()?.decode(payload).ok())

@@ -32,8 +32,8 @@ pub struct DevArgs {
     /// Directory for persistent data [default: a temporary directory, removed on exit]
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Use any free ports instead of the defaults, which start at 7071, 7171, 8071, 9092, 5672
-    /// and 9324
+    /// Use any free ports instead of the defaults, which start at 7071, 7171, 8071, 9092, 5672,
+    /// 9324 and 8081
     #[arg(long)]
     pub free_ports: bool,
 }
