@@ -303,8 +303,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Files that the broker recreates: the metadata view, which is derived from the log, and the lock
-/// file.
+/// Files that the broker recreates: the index and the metadata view, which are derived from logs,
+/// and the lock file.
 const MADE_AGAIN: [&str; 4] = ["index", "view", "view.aside", "lock"];
 
 /// All files under `dir`, except those in [`MADE_AGAIN`].
