@@ -42,6 +42,9 @@ UNKNOWN_TRANSACTIONAL_ID = Case(
     {"transactional_id": "missing"}, Code.NOT_FOUND, "TRANSACTIONAL_ID_NOT_FOUND"
 )
 UNKNOWN_QUEUE = Case({"queue": {"name": "missing"}}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND")
+UNKNOWN_SUBJECT = Case({"subject": "missing"}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND")
+# Every value of the request's fields is valid.
+ANY_REQUEST = object()
 # The request has no fields, so only the tests that cover all RPCs can make it fail.
 EMPTY_REQUEST = None
 
@@ -85,6 +88,7 @@ CASES = {
     "AdminService.TransferLeader": unknown_topic({"items": [TOPIC]}, Code.OK),
     "AdminService.TrimPartitions": unknown_topic({"items": [TOPIC]}, Code.OK),
     "AdminService.UnsafeRecover": invalid({"broker_id": 9, "validate_only": True}),
+    "CauseService.TraceEvent": Case({"id": "missing"}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND"),
     "GroupService.CommitOffsets": NO_GROUP_ID,
     "GroupService.DeleteGroup": UNKNOWN_GROUP,
     "GroupService.DeleteOffsets": UNKNOWN_GROUP,
@@ -99,6 +103,12 @@ CASES = {
     "GroupService.ListGroups": EMPTY_REQUEST,
     "GroupService.SeekGroup": NO_GROUP_ID,
     "GroupService.Subscribe": invalid({"open": {"group_id": "no-subscription"}}),
+    "KeyService.Append": unknown_topic({**TOPIC, "records": [{"record": {"key": "YQ=="}}]}),
+    "KeyService.Get": unknown_topic(TOPIC),
+    "KeyService.History": unknown_topic(TOPIC),
+    "KeyService.Scan": unknown_topic(TOPIC),
+    "KeyService.WaitForGroup": invalid({"group": "views", "token": "nonsense"}),
+    "KeyService.Watch": unknown_topic(TOPIC),
     "LogService.Fetch": unknown_topic({"open": {**TOPIC, "start": EARLIEST}}),
     "LogService.FetchRecords": unknown_topic({**TOPIC, "start": EARLIEST}),
     "LogService.InitProducer": invalid({"held": {"producer_id": -5}}),
@@ -121,6 +131,13 @@ CASES = {
     "QueueService.Send": UNKNOWN_QUEUE,
     "QueueService.Settle": UNKNOWN_QUEUE,
     "QueueService.Work": invalid({}),
+    "SchemaService.ConfigureSubject": invalid({"compatibility": "nonsense"}),
+    "SchemaService.DeleteSubject": UNKNOWN_SUBJECT,
+    "SchemaService.GetSchema": UNKNOWN_SUBJECT,
+    "SchemaService.ListSubjects": ANY_REQUEST,
+    "SchemaService.RegisterSchema": Case(
+        {"subject": "orders", "schema": {"text": "{"}}, Code.INVALID_ARGUMENT, "INVALID_SCHEMA"
+    ),
     "SecurityService.CheckAcl": invalid({"principal": "User:alice"}),
     "SecurityService.CreateAcls": disabled({"acls": [{"principal": "User:alice"}]}),
     "SecurityService.CreateToken": disabled({"user": "missing"}),
@@ -239,7 +256,7 @@ class ErrorTest(unittest.TestCase):
 
     def test_main_error_of_every_rpc(self):
         for name, case in CASES.items():
-            if case is EMPTY_REQUEST:
+            if case in (EMPTY_REQUEST, ANY_REQUEST):
                 continue
             with self.subTest(name):
                 error = self.error(name, case.request, case.status)
