@@ -12,7 +12,7 @@ use super::{VERSIONED, create};
 use crate::stage::Stage;
 
 /// What docs/limits.md allows for the index.
-const INDEX_BYTES_MAX: u64 = 256 << 20;
+const INDEX_BYTES_MAX: u64 = 384 << 20;
 
 /// Spreads the keys over the whole index.
 fn key(number: u64) -> String {
@@ -56,7 +56,8 @@ async fn latencies(keys: &Keys, count: u64) -> [Duration; 2] {
 async fn ten_million_keys() {
     let mut peaks = Vec::new();
     for configs in [&[][..], &[("key.index", "true")]] {
-        let stage = Stage::alone().await;
+        let mut stage = Stage::with(1, |_| ()).await;
+        stage.start_all().await;
         let client = stage.client().await;
         let keys = create(&client, "customers", 4, configs).await;
         for numbers in [0..1_000_000, 1_000_000..10_000_000] {

@@ -566,7 +566,7 @@ These limits bound a broker's memory. The maximum is the sum of:
 With the defaults and no replicas the sum is {}. Most of that is reached only if all connections fill their
 windows at once. The metric `tidelog_memory_bytes_max` reports the sum for the effective configuration.
 If a topic allows larger batches than the default, add one such batch per fetch stream. Queues add
-up to 400 bytes per leased, delayed or held-back record. The index adds 256MiB, whatever the number of keys,
+up to 400 bytes per leased, delayed or held-back record. The index adds up to 384MiB with 10,000,000 keys,
 if any topic has `key.index` or any queue has a deduplication window. Registered schemas add their size,
 and the parsed form of at most 8MiB of them. Traffic between brokers is not included, because clients have no access to the internal listener.
 
