@@ -223,7 +223,7 @@ impl Schemas {
         self.remove(subject, version, false).await
     }
 
-    /// Removes deleted versions for good. Records that use their schemas can no longer be decoded.
+    /// Permanently removes soft-deleted versions. Their records can then no longer be decoded.
     ///
     /// # Errors
     /// If they are not deleted yet, or another schema refers to one of them.

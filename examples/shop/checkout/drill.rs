@@ -23,7 +23,7 @@ pub(crate) async fn run(client: &Client, bootstrap: &str, orders: u32) -> Result
     let projection = checkout.open().await?;
     // Long enough that few orders time out only because their orchestrator was dead.
     let timeout = Duration::from_secs(10) + Duration::from_millis(40) * orders;
-    let (patience, points) = (timeout * 5 + Duration::from_secs(60), STEPS.len() as u32 * 2);
+    let (wait_max, points) = (timeout * 5 + Duration::from_secs(60), STEPS.len() as u32 * 2);
     let boundaries =
         STEPS.iter().flat_map(|step| ["before", "after"].map(|when| format!("{when}-{step}")));
     for (wave, boundary) in (0..).zip(boundaries) {
@@ -35,16 +35,16 @@ pub(crate) async fn run(client: &Client, bootstrap: &str, orders: u32) -> Result
                 );
             }
         }
-        Orchestrator::start(bootstrap, Some(&boundary))?.killed(patience).await?;
+        Orchestrator::start(bootstrap, Some(&boundary))?.killed(wait_max).await?;
         println!("== the orchestrator was killed {}", boundary.replacen('-', " step ", 1));
     }
     let (_orchestrator, deadline) =
-        (Orchestrator::start(bootstrap, None)?, Instant::now() + patience);
+        (Orchestrator::start(bootstrap, None)?, Instant::now() + wait_max);
     while checkout.orders.queue().describe().await?.unfinished() > 0
         || !Audit::is_final(&checkout, orders).await?
     {
         if Instant::now() >= deadline {
-            return Err(format!("some orders are unfinished after {patience:?}").into());
+            return Err(format!("some orders are unfinished after {wait_max:?}").into());
         }
         sleep(POLL * 10).await;
     }

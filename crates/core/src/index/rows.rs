@@ -30,7 +30,7 @@ pub(super) const HISTORY: u8 = b'h';
 pub(super) struct Position {
     pub(super) group: RaftGroupId,
     pub(super) generation: u64,
-    /// Whether the generation has the keys of the whole log, and not only recent ids.
+    /// Whether the rows index the keys of the whole log. Otherwise they index only recent ids.
     pub(super) has_keys: bool,
     pub(super) next: Offset,
     /// The CRC of the batch with the offset before `next`. `None` while the generation has no stored

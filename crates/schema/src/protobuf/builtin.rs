@@ -4,7 +4,7 @@
 pub(super) fn source(path: &str) -> Option<String> {
     let (package, body) = match path {
         "confluent/meta.proto" => ("confluent", META),
-        // The Python client spells the folder `types`.
+        // confluent-kafka-python imports this file from `types` instead of `type`.
         "confluent/type/decimal.proto" | "confluent/types/decimal.proto" => (
             "confluent.type",
             "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",

@@ -113,8 +113,8 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Runs `local` if this broker leads the partition, and otherwise forwards the request that
-    /// `forwarded` builds for a timeout in milliseconds. Retries until the deadline.
+    /// Runs `local` if this broker leads the partition. Otherwise it calls `forwarded` with the time
+    /// left in milliseconds, and sends that request to the leader. Retries until the deadline.
     pub(super) async fn at_leader<R: Rpc, F: Future<Output = Result<R::Response, Error>>>(
         &self,
         group: RaftGroupId,
