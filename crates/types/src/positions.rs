@@ -2,6 +2,7 @@
 //! index.
 
 use std::fmt;
+use std::time::Duration;
 
 macro_rules! position {
     ($(#[$doc:meta])* $name:ident) => {
@@ -99,5 +100,14 @@ impl fmt::Display for LogPosition {
 /// Milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
+
+impl Timestamp {
+    /// The time `duration` earlier, or the earliest possible time.
+    #[must_use]
+    pub fn saturating_sub(self, duration: Duration) -> Self {
+        let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        Self(self.0.saturating_sub_unsigned(millis))
+    }
+}
 
 display_as_number!(Timestamp);

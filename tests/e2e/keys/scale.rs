@@ -12,7 +12,7 @@ use super::{VERSIONED, create};
 use crate::stage::Stage;
 
 /// What docs/limits.md allows for the index.
-const INDEX_BYTES_MAX: u64 = 384 << 20;
+const INDEX_BYTES_MAX: u64 = 256 << 20;
 
 /// Spreads the keys over the whole index.
 fn key(number: u64) -> String {

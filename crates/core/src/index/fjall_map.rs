@@ -8,12 +8,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, fs, io};
 
+use fjall::compaction::Leveled;
+use fjall::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use crate::{Map, OpenMap, Pair, Put, SledMaps, limits};
 
-/// The size at which the write buffer is flushed.
-const WRITE_BUFFER_BYTES: u64 = 16 << 20;
+/// The size at which the write buffer is flushed. Up to three are in memory, each at over twice this size.
+const WRITE_BUFFER_BYTES: u64 = 8 << 20;
+
+/// How many flushed buffers are compacted together, and the size of the resulting files.
+const BUFFERS_PER_COMPACTION: u8 = 8;
+const TABLE_BYTES: u64 = 32 << 20;
+
+/// A filter of this size lets about one in a hundred lookups of absent keys read the file.
+const FILTER_BITS_PER_KEY: f32 = 10.0;
 
 /// The most that the store replays when it opens. This is fjall's minimum.
 const JOURNAL_BYTES_MAX: u64 = 64 << 20;
@@ -49,7 +58,6 @@ impl OpenMap for DiskMaps {
             .worker_threads(WORKER_THREADS)
             .open()
             .map_err(io::Error::other)?;
-        let options = || KeyspaceCreateOptions::default().max_memtable_size(WRITE_BUFFER_BYTES);
         let rows = database.keyspace("rows", options).map_err(io::Error::other)?;
         Ok(Arc::new(FjallMap { rows, database }))
     }
@@ -61,6 +69,21 @@ impl OpenMap for DiskMaps {
             other => other,
         }
     }
+}
+
+/// By default, fjall keeps the whole block index and filter of its newer files in memory, outside the
+/// cache, so its memory grows with the rows. Partitioned ones are read through the cache, in small blocks.
+fn options() -> KeyspaceCreateOptions {
+    let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY));
+    let compaction = Leveled::default()
+        .with_l0_threshold(BUFFERS_PER_COMPACTION)
+        .with_table_target_size(TABLE_BYTES);
+    KeyspaceCreateOptions::default()
+        .max_memtable_size(WRITE_BUFFER_BYTES)
+        .index_block_partitioning_policy(PartitioningPolicy::all(true))
+        .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+        .filter_policy(FilterPolicy::all(filter))
+        .compaction_strategy(Arc::new(compaction))
 }
 
 impl FjallMap {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tidelog_raft::{DiskSpace, Partition, ReadPause};
 use tidelog_types::batch::SharedBatch;
-use tidelog_types::{ErrorCode, Offset, RaftGroupId, Timestamp};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
@@ -26,6 +26,9 @@ const STEP_BYTES: usize = 256 << 10;
 
 /// How often an idle task looks for new records. A new leader has at most this much to catch up on.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How soon a task tries again while other partitions are being indexed.
+const TURN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The pause between two steps of a sweep or a deletion.
 const SWEEP_PAUSE: Duration = Duration::from_millis(10);
@@ -152,6 +155,11 @@ impl Indexer {
         }
         let end = indexable_end(partition, scope);
         if position.next < end && partition.read_due(self.pause, position.next).is_none() {
+            // Waiting for a turn here would delay this partition's lookups.
+            let Ok(_turn) = Arc::clone(&self.core.index.background_steps).try_acquire_owned()
+            else {
+                return Ok(Instant::now() + TURN_INTERVAL);
+            };
             position = self.advance(partition, scope, position).await?;
         }
         let next_step = match position.next < end {
@@ -186,7 +194,7 @@ impl Indexer {
         let view = partition.watermarks();
         let mut next = view.progress.log_start;
         if !has_keys {
-            let first = partition.offset_at(self.start_of(scope.window)).await;
+            let first = partition.offset_at(self.core.now().saturating_sub(scope.window)).await;
             next = first.map_err(|err| read_error(&err))?.map_or(view.readable, |it| it.0);
         }
         debug!(%group, offset = next.0, "building the record index");
@@ -239,7 +247,7 @@ impl Indexer {
             true => Arc::clone(&self.core.decompression_slots).acquire_owned().await.ok(),
             false => None,
         };
-        let (ids_since, now) = (self.start_of(scope.window), self.core.now());
+        let (ids_since, now) = (self.core.now().saturating_sub(scope.window), self.core.now());
         let step = self.core.env.blocking(move || {
             let _slot = slot;
             Step::decode(batches, &Selection { from, ids_since, now, keys })
@@ -267,7 +275,7 @@ impl Indexer {
             return Ok(());
         }
         let (since, changed) =
-            (self.start_of(window), Some(removed).filter(|it| *it != self.swept));
+            (self.core.now().saturating_sub(window), Some(removed).filter(|it| *it != self.swept));
         let step = move |map: &dyn crate::Map| sweep::sweep(map, position, &after, since, changed);
         match store::with(&self.core, step).await? {
             Some(next) => {
@@ -293,10 +301,6 @@ impl Indexer {
     fn start_again(&mut self) -> Error {
         self.position = None;
         unavailable("it is being rebuilt")
-    }
-
-    fn start_of(&self, window: Duration) -> Timestamp {
-        Timestamp(self.core.now().0.saturating_sub_unsigned(window.as_millis() as u64))
     }
 }
 

@@ -38,8 +38,8 @@ use std::time::Duration;
 
 use tidelog_state::metadata::{Machine, TopicState};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::{sleep, timeout};
 
 pub(crate) use self::fjall_map::DiskMaps;
 pub(crate) use self::keys::{IndexKey, KeyRow};
@@ -54,9 +54,8 @@ use crate::{Core, Error, MemoryMap, limits};
 /// How long a lookup waits for the index to catch up with the log.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a lookup waits for open transactions, and how often it looks.
+/// How long a lookup waits for open transactions.
 const TRANSACTION_WAIT: Duration = Duration::from_secs(3);
-const TRANSACTION_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How often the broker looks for new replicas to index.
 const SUPERVISION_INTERVAL: Duration = Duration::from_secs(2);
@@ -65,11 +64,23 @@ const SUPERVISION_INTERVAL: Duration = Duration::from_secs(2);
 /// then it has opened its replicas.
 const CLEANUP_DELAY: Duration = Duration::from_secs(60);
 
+/// How many partitions are indexed in the background at once. Each step holds its rows in memory, and
+/// occupies a read thread while the store has no room.
+const BACKGROUND_STEPS_MAX: usize = 2;
+
 /// The index of one broker.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Index {
     store: Store,
     indexers: Tasks<RaftGroupId, Lookup>,
+    background_steps: Arc<Semaphore>,
+}
+
+impl Default for Index {
+    fn default() -> Self {
+        let background_steps = Arc::new(Semaphore::new(BACKGROUND_STEPS_MAX));
+        Self { store: Store::default(), indexers: Tasks::default(), background_steps }
+    }
 }
 
 /// What a partition's index holds.
@@ -117,10 +128,14 @@ async fn wait_until_stable(cluster: &Cluster, group: RaftGroupId, end: Offset) {
     let Some(partition) = cluster.hosted.find(group).and_then(|it| it.partition().cloned()) else {
         return;
     };
-    let deadline = Instant::now() + TRANSACTION_WAIT;
-    while partition.last_stable_offset(&partition.watermarks()) < end && Instant::now() < deadline {
-        sleep(TRANSACTION_POLL_INTERVAL).await;
-    }
+    let mut changes = partition.watch_watermarks();
+    let stable = async {
+        while partition.last_stable_offset(&partition.watermarks()) < end
+            && changes.changed().await.is_ok()
+        {}
+    };
+    // After the timeout, the lookup fails with an error that names the open transaction.
+    let _ = timeout(TRANSACTION_WAIT, stable).await;
 }
 
 async fn reach(

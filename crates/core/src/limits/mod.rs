@@ -274,7 +274,7 @@ pub const DELAYED_RECORDS_MAX: u64 = 50_000;
 pub const RECORD_ID_BYTES_MAX: usize = 512;
 
 /// The size of the record index's cache, in bytes.
-pub const INDEX_CACHE_BYTES: u64 = 64 << 20;
+pub const INDEX_CACHE_BYTES: u64 = 32 << 20;
 
 /// The most concurrent `KeyService` calls.
 pub const KEY_CALLS_MAX: usize = 1_024;

@@ -14,7 +14,7 @@ use tidelog_proto::v1::key_append_response::Result as Outcome;
 use tidelog_proto::v1::{KeyAppendRequest, KeyAppendResponse, KeysAppended};
 use tidelog_types::batch::{Builder, Codec};
 use tidelog_types::key::Token;
-use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term, Timestamp, canary, queue};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term, canary, queue};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -189,8 +189,7 @@ impl Gate {
         let Some(config) = topic.configs.key_config() else {
             return Ok(Known { keys: None, ids: vec![None; requests.len()] });
         };
-        let window = config.dedup_window.as_millis() as u64;
-        let since = Timestamp(self.session.core.now().0.saturating_sub_unsigned(window));
+        let since = self.session.core.now().saturating_sub(config.dedup_window);
         let ids = Vec::from_iter(requests.iter().map(|request| request.id.clone()));
         let wanted = requests.iter().flat_map(|request| keys(request)).cloned();
         let (wanted, start) =

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use tidelog_proto::v1::{DispatchResponse, Record};
-use tidelog_types::{Offset, RaftGroupId, Term, Timestamp, queue};
+use tidelog_types::{Offset, RaftGroupId, Term, queue};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -89,7 +89,7 @@ impl Gate {
         let records = records.map_err(|err| invalid(err.to_string()))?;
         let id = |record: &Record| header(record, queue::ID).cloned().unwrap_or_default();
         let (ids, group) = (Vec::from_iter(records.iter().map(id)), cx.partition.group());
-        let since = Timestamp(now.0.saturating_sub_unsigned(window_ms));
+        let since = now.saturating_sub(Duration::from_millis(window_ms));
         let (term, end) = self.decided_end(cx).await?;
         let find =
             move |rows: &index::Rows<'_>| ids.iter().map(|id| rows.find_id(id, since)).collect();
