@@ -29,7 +29,7 @@ pub(super) async fn set_config(request: &Request) -> Outcome {
 
 /// Responds with the removed level.
 pub(super) async fn delete_config(request: &Request) -> Outcome {
-    let (level, _) =
+    let (_, level, _) =
         request.session.schemas().settings_to_change(request.param("{subject}")).await?;
     configure(request, Setting::Compatibility(None)).await?;
     Ok(Reply::Json(json!({"compatibilityLevel": level.name()})))
@@ -51,7 +51,7 @@ pub(super) async fn set_mode(request: &Request) -> Outcome {
 
 /// Responds with the removed mode.
 pub(super) async fn delete_mode(request: &Request) -> Outcome {
-    let (_, mode) =
+    let (_, _, mode) =
         request.session.schemas().settings_to_change(request.param("{subject}")).await?;
     configure(request, Setting::Mode(None)).await?;
     Ok(Reply::Json(json!({"mode": mode.name()})))

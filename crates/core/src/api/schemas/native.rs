@@ -105,9 +105,9 @@ pub(in crate::api) async fn configure(
     for setting in if is_locking { [level, mode] } else { [mode, level] }.into_iter().flatten() {
         registry.configure(subject, setting, true).await?;
     }
-    let (compatibility, mode) = match level.or(mode) {
+    let (_, compatibility, mode) = match level.or(mode) {
         Some(_) => registry.settings_to_change(subject).await?,
-        None => registry.settings(subject).await.map(|(_, level, mode)| (level, mode))?,
+        None => registry.settings(subject).await?,
     };
     Ok(v1::ConfigureSubjectResponse {
         compatibility: compatibility.to_string(),

@@ -12,6 +12,9 @@ use super::error::{subject_not_found, version_not_found};
 use super::{Problem, Registry, RegistryError, Response, Version, parsed};
 use crate::auth::{Operation, Resource};
 
+/// The settings that are set for a subject or the cluster, and the effective level and mode.
+type Settings = (SubjectSettings, Compatibility, RegistryMode);
+
 /// Whether a read includes soft-deleted versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -108,33 +111,28 @@ impl Registry<'_> {
         Ok(tables.referring_to(&version.subject, version.number).filter(is_visible).collect())
     }
 
-    /// The settings that are set for a subject, or the defaults for `None`, and the effective ones.
-    pub fn settings<'a>(
-        &'a self,
-        subject: Option<&'a str>,
-    ) -> Response<'a, (SubjectSettings, Compatibility, RegistryMode)> {
-        Box::pin(async move {
-            match subject {
-                Some(subject) => self.authorize(Operation::Describe, subject)?,
-                None => self.session.authorize(Operation::DescribeConfigs, Resource::Cluster)?,
-            }
-            self.read(|it| Ok((it.settings(subject), it.compatibility(subject), it.mode(subject))))
-                .await
-        })
+    /// The settings of a subject, or the defaults for `None`.
+    pub fn settings<'a>(&'a self, subject: Option<&'a str>) -> Response<'a, Settings> {
+        let operation = subject.map_or(Operation::DescribeConfigs, |_| Operation::Describe);
+        Box::pin(self.read_settings(subject, operation))
     }
 
-    /// The effective settings, for a caller that changes them and need not be allowed to describe.
-    pub fn settings_to_change<'a>(
-        &'a self,
-        subject: Option<&'a str>,
-    ) -> Response<'a, (Compatibility, RegistryMode)> {
-        Box::pin(async move {
-            match subject {
-                Some(subject) => self.authorize(Operation::AlterConfigs, subject)?,
-                None => self.session.authorize(Operation::AlterConfigs, Resource::Cluster)?,
-            }
-            self.read(|it| Ok((it.compatibility(subject), it.mode(subject)))).await
-        })
+    /// Like [`Self::settings`], for a caller that changes them and need not be allowed to describe.
+    pub fn settings_to_change<'a>(&'a self, subject: Option<&'a str>) -> Response<'a, Settings> {
+        Box::pin(self.read_settings(subject, Operation::AlterConfigs))
+    }
+
+    async fn read_settings(
+        &self,
+        subject: Option<&str>,
+        operation: Operation,
+    ) -> Result<Settings, RegistryError> {
+        match subject {
+            Some(subject) => self.authorize(operation, subject)?,
+            None => self.session.authorize(operation, Resource::Cluster)?,
+        }
+        self.read(|it| Ok((it.settings(subject), it.compatibility(subject), it.mode(subject))))
+            .await
     }
 
     /// Decodes a key or a value as JSON. Returns `None` unless it conforms to a schema that this broker
