@@ -47,7 +47,8 @@ pub struct Watch {
 }
 
 impl Keys {
-    /// Watches the keys that start with `prefix`.
+    /// Watches the keys that start with `prefix`. It starts from all acknowledged writes in all
+    /// partitions, regardless of [`Keys::in_partition`] and [`Keys::after_group`].
     pub fn watch(&self, prefix: impl Into<Bytes>) -> Watch {
         Watch {
             keys: self.clone(),
@@ -69,8 +70,8 @@ impl Watch {
         self
     }
 
-    /// Returns a token from which another watch misses nothing, once this one has caught up. That
-    /// watch may repeat the last few changes.
+    /// Returns a token from which another watch continues with the next change. There is none until
+    /// this watch has caught up, unless it was resumed.
     #[must_use]
     pub fn token(&self) -> Option<&Token> {
         self.token.as_ref()
@@ -84,11 +85,10 @@ impl Watch {
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
             if let Some(change) = self.changes.pop_front() {
-                if self.changes.is_empty() {
-                    self.token.clone_from(&self.received);
-                }
+                self.advance_token(&change);
                 return Ok(change);
             }
+            self.token.clone_from(&self.received);
             let result = match &mut self.stream {
                 Some(stream) => match stream.message().await {
                     Ok(Some(response)) => self.receive(response),
@@ -111,6 +111,21 @@ impl Watch {
                 return Err(error);
             }
             sleep(REOPEN_PAUSE).await;
+        }
+    }
+
+    /// Makes the token cover a change that is being returned.
+    fn advance_token(&mut self, change: &Change) {
+        match (&mut self.token, &self.received, change) {
+            _ if self.changes.is_empty() => self.token.clone_from(&self.received),
+            // With a token, the scan has ended, so a partition's records arrive in the order of the log.
+            (Some(token), Some(received), Change::Record(record)) => {
+                let mut groups = received.ends().map(|(group, _)| group);
+                if let Some(group) = groups.find(|group| group.partition == record.partition) {
+                    token.advance(group, record.offset.next());
+                }
+            }
+            _ => {}
         }
     }
 

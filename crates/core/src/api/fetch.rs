@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::lookup::serving_in_epoch;
-use super::position::{fresh_view, read_error, resolve, serving};
+use super::position::{complete_from, fresh_view, read_error, resolve, serving};
 use super::{Class, PartitionRef, Session, invalid};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
@@ -248,6 +248,11 @@ impl Reader {
         let end =
             if self.reads_committed() { self.stable.max(self.next) } else { self.high_watermark() };
         self.view.progress.log_start..end
+    }
+
+    /// See [`complete_from`]. It covers what was removed while the last read ran.
+    pub(super) fn complete_from(&self) -> Offset {
+        complete_from(&self.partition.watermarks().progress)
     }
 
     /// The high watermark, as of the last read.

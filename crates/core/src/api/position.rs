@@ -108,6 +108,11 @@ pub(crate) async fn find_time(
     partition.offset_at(time).await.map_err(|err| read_error(&err))
 }
 
+/// The offset from which the log has lost no record to retention, and no tombstone to compaction.
+pub(crate) fn complete_from(progress: &Progress) -> Offset {
+    progress.log_start.max(progress.compaction.tombstones_to)
+}
+
 /// Waits until the committed records below `end` are on this replica's own disk.
 pub(crate) async fn wait_until_readable(partition: &Partition, end: Offset) -> Result<(), Error> {
     let mut changes = partition.watch_watermarks();

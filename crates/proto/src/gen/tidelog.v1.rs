@@ -4360,6 +4360,9 @@ pub struct FetchRecordsResponse {
     /// The log start offset.
     #[prost(int64, tag = "4")]
     pub log_start: i64,
+    /// Below this offset, retention may have removed records, and compaction may have removed tombstones.
+    #[prost(int64, tag = "5")]
+    pub complete_from: i64,
 }
 /// FetchedRecord is a record with its offset.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7329,7 +7332,8 @@ pub struct KeyWatchRequest {
     #[prost(bytes = "bytes", tag = "2")]
     pub prefix: ::prost::bytes::Bytes,
     /// The last `token` of an earlier stream, to get only the changes since then. If some of them may have
-    /// expired, the call fails with OFFSET_OUT_OF_RANGE: discard your state and watch without a token.
+    /// expired, the call fails with OFFSET_OUT_OF_RANGE: discard your state and watch without a token. The
+    /// same happens if the client reads so slowly that changes expire.
     #[prost(string, tag = "3")]
     pub resume: ::prost::alloc::string::String,
 }
@@ -7342,7 +7346,8 @@ pub struct KeyWatchResponse {
     /// The marker, which is set in one response: the records so far add up to the current values.
     #[prost(bool, tag = "2")]
     pub caught_up: bool,
-    /// Resumes the stream after this response. Empty before the marker.
+    /// Resumes the stream after this response. Empty before the marker, unless the stream was resumed. A
+    /// response can have only a token, if the changes were to other keys.
     #[prost(string, tag = "3")]
     pub token: ::prost::alloc::string::String,
 }

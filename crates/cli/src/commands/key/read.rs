@@ -193,23 +193,25 @@ pub(super) async fn watch(
     let mut sink = Sink::stdout(globals, client, &args.format).or_template(KEY_AND_VALUE);
     let (mut interrupt, mut left) =
         (Interrupt::listen_with_stdout()?, args.number.unwrap_or(u64::MAX));
+    let mut result = Ok(());
     while left > 0
+        && result.is_ok()
         && let Some(change) = interrupt.race(watch.next()).await
     {
-        match change? {
-            Change::Record(record) => {
+        match change {
+            Ok(Change::Record(record)) => {
                 sink.print(consumed(record)).await?;
                 sink.flush()?;
                 left -= 1;
             }
-            Change::Reset => {
+            Ok(Change::Reset) => {
                 warn(globals.color(), "some changes were missed, so all current values follow")
             }
-            _ => {}
+            other => result = other.map(drop),
         }
     }
     if let Some(token) = watch.token() {
         eprintln!("to continue from here: --resume {token}");
     }
-    Ok(())
+    Ok(result?)
 }

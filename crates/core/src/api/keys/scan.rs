@@ -19,6 +19,9 @@ use crate::{Error, Session, invalid};
 
 const CURSOR_BYTES_MAX: usize = 600;
 
+/// How many records each partition returns beyond its share, because small shares vary the most.
+const SHARE_MARGIN: usize = 16;
+
 pub(in crate::api) async fn scan(
     session: &Session,
     mut request: KeyScanRequest,
@@ -34,6 +37,9 @@ pub(in crate::api) async fn scan(
         return scan_partition(&read, group, &request).await;
     }
     let limits = PageLimits::new(session, request.max_records)?;
+    // Keys are spread evenly, so twice a partition's share almost always fills the merged page.
+    let share = 2 * limits.records / groups.len() + SHARE_MARGIN;
+    request.max_records = share.min(limits.records) as u32;
     let pages = stream::iter(groups).map(|group| scan_partition(&read, group, &request));
     let (mut pages, mut merged) = (pages.buffered(CONCURRENCY), KeyScanResponse::default());
     while let Some(page) = pages.next().await {

@@ -11,7 +11,7 @@ use tidelog_types::batch::{self, BatchError, SharedBatch};
 use tidelog_types::key::{VERSION, version_in};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, canary};
 
-use crate::api::position::{read_error, wait_until_readable};
+use crate::api::position::{complete_from, read_error, wait_until_readable};
 use crate::api::produce::invalid_batch;
 use crate::api::records::record_to_proto;
 use crate::api::task_failed;
@@ -50,9 +50,8 @@ impl<'a> View<'a> {
         self.progress.high_watermark
     }
 
-    /// The offset from which no record has expired, and no tombstone.
     pub(super) fn complete_from(&self) -> Offset {
-        self.start().max(self.progress.compaction.tombstones_to)
+        complete_from(&self.progress)
     }
 
     /// Runs `read` on the index, once that has every record below [`View::end`].

@@ -5,10 +5,12 @@
 
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use prost::Message;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     FetchRecordsRequest, FetchedRecord, KeyRecord, KeyScanRequest, KeyWatchRequest,
@@ -16,22 +18,28 @@ use tidelog_proto::v1::{
 };
 use tidelog_types::key::{Token, VERSION, version_in};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::route::Call;
 use super::{freshness, scan};
 use crate::api::{Class, at_most, records};
 use crate::queues::header;
-use crate::{Error, Session, limits};
+use crate::{Error, Reservation, Session, limits};
 
 /// How long a fetch waits for a change.
 const FETCH_WAIT_MS: u32 = 5_000;
 
-/// The size of one read. Each partition can have one in memory.
+/// How often a watch sends a new token while only other keys change.
+const TOKEN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The size of one fetch. Each partition can have one in memory.
 const FETCH_BYTES: u32 = 64 << 10;
+
+/// The size of a page of the scan, and how many pages one watch can have in memory.
 const SCAN_RECORDS: u32 = 128;
+const SCANS_MAX: usize = 4;
 
 /// What the partitions of a watch share.
 struct Watched {
@@ -39,6 +47,7 @@ struct Watched {
     request: KeyWatchRequest,
     /// The topic's partition count when the watch began.
     partitions: usize,
+    scans: Arc<Semaphore>,
 }
 
 /// The state of one partition of a watch.
@@ -60,6 +69,18 @@ struct Update {
     records: Vec<KeyRecord>,
     next: Offset,
     has_just_caught_up: bool,
+    /// These are held until the client's stream takes the update.
+    _resources: (Reservation, Option<OwnedSemaphorePermit>),
+}
+
+/// Turns the partitions' updates into responses.
+struct Responder {
+    /// How many partitions have not caught up.
+    behind: usize,
+    is_resumed: bool,
+    token: Token,
+    /// When to send the token, if it has changed since the last response.
+    token_due: Option<Instant>,
 }
 
 impl Session {
@@ -90,32 +111,48 @@ async fn watch(
         session: session.clone(),
         request,
         partitions: call.partitions().len(),
+        scans: Arc::new(Semaphore::new(SCANS_MAX)),
     });
-    let (mut behind, mut token) = (groups.len(), Token::default());
+    let mut responder =
+        Responder { behind: groups.len(), is_resumed, token: Token::default(), token_due: None };
     // Each partition has a task. A read that ran only while the client polls could be suspended with
     // a decompression slot, which other clients need.
     let ((sender, mut receiver), mut tasks) = (mpsc::channel(1), JoinSet::new());
     for group in groups {
         // A partition that the token lacks was added later, so all its records are changes.
-        let next = is_resumed.then(|| resume.end(group).unwrap_or_default().to_wire());
+        let start = resume.end(group).unwrap_or_default();
+        responder.token.advance(group, start);
+        let next = is_resumed.then(|| start.to_wire());
         let (watched, cursor) = (Arc::clone(&watched), Some(Bytes::new()));
         let follower = Follower { watched, group, cursor, next, goal: Some(0), is_resumed };
         tasks.spawn(follower.run(sender.clone()));
     }
     let updates = stream::poll_fn(move |cx| receiver.poll_recv(cx));
-    let responses =
-        updates.try_filter_map(move |Update { group, records, next, has_just_caught_up }| {
-            let _owned = (&permit, &tasks);
-            token.advance(group, next);
-            behind -= usize::from(has_just_caught_up);
-            let caught_up = has_just_caught_up && behind == 0;
-            ready(Ok((caught_up || !records.is_empty()).then(|| {
-                let token = if behind == 0 { token.to_string() } else { String::new() };
-                KeyWatchResponse { records, caught_up, token }
-            })))
-        });
+    let responses = updates.try_filter_map(move |update| {
+        let _owned = (&permit, &tasks);
+        ready(Ok(responder.respond(update)))
+    });
     let stopping = stream::once(ready(Err(session.core.unavailable("stopping"))));
     Ok(responses.take_until(session.stopped()).chain(stopping).boxed())
+}
+
+impl Responder {
+    fn respond(&mut self, update: Update) -> Option<KeyWatchResponse> {
+        let Update { group, records, next, has_just_caught_up, .. } = update;
+        self.behind -= usize::from(has_just_caught_up);
+        let (caught_up, can_resume) =
+            (has_just_caught_up && self.behind == 0, self.behind == 0 || self.is_resumed);
+        if can_resume && self.token.end(group) != Some(next) {
+            self.token_due.get_or_insert_with(|| Instant::now() + TOKEN_INTERVAL);
+        }
+        self.token.advance(group, next);
+        let is_token_due = self.token_due.is_some_and(|due| due <= Instant::now());
+        (caught_up || is_token_due || !records.is_empty()).then(|| {
+            self.token_due = None;
+            let token = if can_resume { self.token.to_string() } else { String::new() };
+            KeyWatchResponse { records, caught_up, token }
+        })
+    }
 }
 
 impl Follower {
@@ -130,6 +167,10 @@ impl Follower {
     }
 
     async fn step(&mut self) -> Result<Update, Error> {
+        let scan_permit = match self.cursor {
+            Some(_) => Arc::clone(&self.watched.scans).acquire_owned().await.ok(),
+            None => None,
+        };
         let records = loop {
             let read = match self.cursor.clone() {
                 Some(cursor) => self.scan(cursor).await,
@@ -147,7 +188,10 @@ impl Follower {
         let has_just_caught_up =
             self.cursor.is_none() && self.goal.take_if(|goal| next >= *goal).is_some();
         let next = Offset(next.unsigned_abs());
-        Ok(Update { group: self.group, records, next, has_just_caught_up })
+        let bytes = records.iter().map(Message::encoded_len).sum();
+        let _resources =
+            (self.watched.session.core.fetched.reserve_up_to(bytes, bytes), scan_permit);
+        Ok(Update { group: self.group, records, next, has_just_caught_up, _resources })
     }
 
     /// Ends the stream with a retriable error if the topic has changed, so that the client resumes.
@@ -157,7 +201,11 @@ impl Follower {
             Some(it)
                 if (it.id, it.partitions.len()) != (self.group.topic, self.watched.partitions) =>
             {
-                Err(Error::new(ErrorCode::UnknownTopicId, "the topic has grown or was re-created"))
+                let message = format!(
+                    "topic {} has new partitions or was re-created: resume the watch",
+                    it.name
+                );
+                Err(Error::new(ErrorCode::UnknownTopicId, message))
             }
             _ => Ok(()),
         }
@@ -194,6 +242,9 @@ impl Follower {
             ..Default::default()
         };
         let (response, _) = records::fetch(session, &fetch, &self.group.topic.to_string()).await?;
+        if self.next.is_some_and(|next| next < response.complete_from) {
+            return Err(expired("some changes expired before the client read them"));
+        }
         self.next = Some(response.next_offset);
         let change = |FetchedRecord { offset, record }| {
             let record = record

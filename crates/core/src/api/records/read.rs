@@ -143,8 +143,12 @@ async fn fetch_local(
     let start = Start { position, isolation: isolation(request.isolation)?, ..Start::default() };
     let mut reader = Reader::open(session, Arc::clone(cluster), group, start).await?.short_lived();
     reader.wait_for_records(Instant::now() + bounds.wait).await;
-    // Count this call against the limit of concurrent calls only after the wait, so that idle
-    // consumers do not block other calls.
+    // Count this call against the limit of concurrent calls only if its wait has ended with records,
+    // so that idle consumers do not block other calls.
+    if !bounds.wait.is_zero() && !reader.is_behind() {
+        let memory = session.core.fetched.reserve_up_to(0, 0);
+        return Ok((response(&reader, Vec::new(), reader.next_offset()), (memory, None)));
+    }
     let permit = session.admit(Class::Records)?;
     let (crate::Fetched { batches, mut memory, .. }, next) =
         reader.read_batches(bounds.bytes).await?;
@@ -164,13 +168,17 @@ async fn fetch_local(
     let Decoded { records, bytes, next: unsent } = decoded.map_err(invalid_batch)?;
     reader.advance(unsent.unwrap_or(next), batches, records.len() as u64, bytes);
     memory.resize(bytes);
-    let response = FetchRecordsResponse {
+    Ok((response(&reader, records, next), (memory, Some(permit))))
+}
+
+fn response(reader: &Reader, records: Vec<FetchedRecord>, read_to: Offset) -> FetchRecordsResponse {
+    FetchRecordsResponse {
         records,
         next_offset: reader.next_offset().to_wire(),
-        high_watermark: reader.retained().end.max(next).to_wire(),
+        high_watermark: reader.retained().end.max(read_to).to_wire(),
         log_start: reader.retained().start.to_wire(),
-    };
-    Ok((response, (memory, Some(permit))))
+        complete_from: reader.complete_from().to_wire(),
+    }
 }
 
 /// The decoded records of one response.

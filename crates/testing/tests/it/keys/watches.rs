@@ -1,9 +1,13 @@
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tidelog_client::keys::{Append, Change, Watch};
-use tidelog_client::{PartitionId, TopicPartition};
+use tidelog_client::{Compression, PartitionId, Record, TopicPartition};
+use tidelog_testing::Cluster;
+use tokio::time::timeout;
 
-use super::{INDEXED, VERSIONED, pair, put, start};
+use super::{INDEXED, VERSIONED, create, pair, put, start};
+use crate::transactions::{connect, eventually};
 
 async fn next(watch: &mut Watch) -> String {
     match watch.next().await.unwrap() {
@@ -61,4 +65,70 @@ async fn a_watch_misses_no_version_while_brokers_restart() {
         }
         cluster.restart(id).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_covers_each_returned_change_and_the_changes_of_other_keys() {
+    let (_cluster, _client, keys) = start(1, 1, &[INDEXED]).await;
+    let mut watch = keys.watch("a");
+    assert_eq!(next(&mut watch).await, "CaughtUp");
+    let mut token = watch.token().unwrap().clone();
+    keys.append(put("a1", "x").put("a2", "y").put("a3", "z")).await.unwrap();
+    for expected in ["a1=x", "a2=y", "a3=z"] {
+        watch = keys.watch("a").resume(token);
+        assert_eq!(next(&mut watch).await, expected);
+        token = watch.token().unwrap().clone();
+    }
+
+    assert_eq!(next(&mut watch).await, "CaughtUp");
+    let other = keys.append(put("b", "x")).await.unwrap().token;
+    eventually("the token covers the other key", async || {
+        keys.append(put("b", "x")).await.unwrap();
+        timeout(Duration::from_millis(100), watch.next()).await.unwrap_err();
+        other.ends().all(|(group, end)| watch.token().unwrap().end(group) >= Some(end))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_watch_blocks_no_reader_and_starts_again_after_a_tombstone_expires() {
+    let builder = Cluster::builder()
+        .brokers(1)
+        .configure(|config| config.storage.clean_every.0 = Duration::from_millis(100));
+    let cluster = builder.start().await.unwrap();
+    let client = connect(&cluster).await;
+    let compact = [
+        INDEXED,
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("delete.retention.ms", "0"),
+    ];
+    let keys = create(&client, "t", 1, &compact).await;
+    keys.append(put("gone", "soon")).await.unwrap();
+    let mut watch = keys.watch("");
+    assert_eq!([next(&mut watch).await, next(&mut watch).await], ["gone=soon", "CaughtUp"]);
+
+    // These values exceed the stream's window, so the broker stops reading for the watch.
+    let producer = client.producer().compression(Compression::Lz4).build().await.unwrap();
+    for number in 0..80 {
+        let record = Record::to("t").key(format!("large-{number}")).value(vec![0; 200_000]);
+        producer.send(record).await.unwrap();
+    }
+    assert_eq!(keys.get("large-0").await.unwrap().value().unwrap().len(), 200_000);
+    keys.append(Append::new().delete("gone")).await.unwrap();
+    eventually("the tombstone is compacted", async || {
+        keys.append(put("filler", "")).await.unwrap();
+        keys.get("gone").await.unwrap().record.is_none()
+    })
+    .await;
+
+    while let Change::Record(record) = watch.next().await.unwrap() {
+        assert!(record.key.unwrap().starts_with(b"large"), "the watch skipped the tombstone");
+    }
+    let mut current = Vec::new();
+    while let Change::Record(record) = watch.next().await.unwrap() {
+        current.push(record.key.unwrap());
+    }
+    assert!(current.len() == 81 && !current.contains(&"gone".into()), "{current:?}");
 }
