@@ -1,7 +1,8 @@
 //! Writes records to stdout.
 
-use std::io::{self, BufWriter, Stdout, Write};
+use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
+use tidelog_broker::logging::escape_controls;
 use tidelog_client::Client;
 
 use super::args::RecordFormat;
@@ -20,6 +21,8 @@ pub(crate) struct Sink<W: Write = Stdout> {
     encoding: Encoding,
     zone: Zone,
     decoder: Option<Decoder>,
+    /// Whether control characters in keys and values are shown as escapes.
+    escapes: bool,
 }
 
 #[derive(Debug)]
@@ -42,21 +45,25 @@ impl Sink {
         sink
     }
 
-    /// Uses `template` unless the user has chosen a format.
+    /// Uses `template` unless the user has chosen a format. On a terminal, a record then cannot add
+    /// rows or columns, or move the cursor.
     pub(crate) fn or_template(mut self, template: &str) -> Self {
         if matches!(self.encoding, Encoding::Value) {
             self.encoding =
                 Encoding::Template(template.parse().expect("the built-in template is valid"));
+            self.escapes = io::stdout().is_terminal();
         }
         self
     }
 
     /// Decodes and writes one record.
     pub(crate) async fn print(&mut self, mut record: Consumed) -> io::Result<()> {
-        if let Some(decoder) = &mut self.decoder {
-            for bytes in [&mut record.content.key, &mut record.content.value].into_iter().flatten()
-            {
+        for bytes in [&mut record.content.key, &mut record.content.value].into_iter().flatten() {
+            if let Some(decoder) = &mut self.decoder {
                 decoder.decode(bytes).await;
+            }
+            if self.escapes {
+                *bytes = escape_controls(&String::from_utf8_lossy(bytes)).into_owned().into();
             }
         }
         self.write(&record)
@@ -73,7 +80,13 @@ impl<W: Write> Sink<W> {
             None if record_format.json || json => Encoding::Json,
             None => Encoding::Value,
         };
-        Self { out: BufWriter::with_capacity(BUFFER_BYTES, out), encoding, zone, decoder: None }
+        Self {
+            out: BufWriter::with_capacity(BUFFER_BYTES, out),
+            encoding,
+            zone,
+            decoder: None,
+            escapes: false,
+        }
     }
 
     fn write(&mut self, record: &Consumed) -> io::Result<()> {
