@@ -168,11 +168,12 @@ impl<A: Aggregate> Aggregates<A> {
         Ok(loaded)
     }
 
-    /// Decides a command on the current state and appends its events. If another writer gets in
-    /// between, the command is decided again.
+    /// Decides a command on the current state and appends its events. If another writer appends
+    /// first, the command is decided again.
     ///
     /// # Errors
-    /// See [`ExecuteError`].
+    /// See [`ExecuteError`]. After an error with [`Error::maybe_written`], the events may exist. To
+    /// repeat such a command safely, give it an id, and let [`Aggregate::decide`] ignore known ids.
     pub async fn execute(
         &self,
         key: impl Into<Bytes>,
@@ -249,7 +250,12 @@ impl<A: Aggregate> Aggregates<A> {
             let version = loaded.version + 1;
             let invalid = |cause| LoadError::Event { version, cause };
             if record.version() != version {
-                return Err(invalid("it is missing: the topic needs key.versions, and must not be compacted or trimmed".into()));
+                let cause = format!(
+                    "found version {} instead: the topic needs key.versions, and must not be \
+                     compacted or trimmed",
+                    record.version()
+                );
+                return Err(invalid(cause.into()));
             }
             let event = record.event().ok_or_else(|| invalid("it is not a CloudEvent".into()))?;
             loaded.state.evolve(&A::Event::decode(&event).map_err(invalid)?);

@@ -6,6 +6,7 @@ use backon::{BackoffBuilder, ExponentialBuilder};
 use tidelog_types::Timestamp;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
+use tracing::warn;
 
 use super::breaker::Breaker;
 use super::handler::{HandlerError, HandlerErrorKind};
@@ -143,6 +144,9 @@ impl CallPolicy {
                     // All other calls wait for the breaker to close.
                     probe = self.breaker.trip();
                     probes = self.probe.unlimited().pauses();
+                    if probe.is_some() {
+                        warn!(err = %error, "handler cannot proceed, retrying until it can");
+                    }
                 }
                 if probe.is_some() {
                     sleep(probes.next().unwrap_or(self.probe.first)).await;
