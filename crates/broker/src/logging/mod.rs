@@ -21,9 +21,10 @@ use tidelog_core::{LogFilter, WithTopicNames};
 
 /// The default log levels for noisy libraries. The HTTP/2 library logs every frame. openraft logs
 /// every message and warns about each unanswered one, which is thousands of lines a second when a
-/// broker with many partitions is down.
-const QUIET: &str =
-    "openraft=error,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,sled=warn";
+/// broker with many partitions is down. Two of its modules log an error for each call to a replica
+/// that is stopping, although the caller handles that error.
+const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off,\
+    openraft::raft::stream_append=off,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,sled=warn";
 
 /// Installs the global logger, which writes to stderr. Returns a handle that changes its filter.
 ///
@@ -96,6 +97,17 @@ mod tests {
         for filter in ["", "loud", "info,x=loud"] {
             assert!(parse(filter).is_err(), "{filter}");
         }
+    }
+
+    #[test]
+    fn a_call_to_a_stopping_replica_is_not_logged_as_an_error() {
+        let subscriber = tracing_subscriber::registry().with(parse("info").unwrap());
+        tracing::subscriber::with_default(subscriber, || {
+            assert!(
+                !tracing::enabled!(target: "openraft::raft::raft_inner", tracing::Level::ERROR)
+            );
+            assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::ERROR));
+        });
     }
 
     /// openraft logs a line per message and snapshot chunk, which would flood the log.
