@@ -7,7 +7,7 @@ use std::fmt;
 use super::order::{Progress, Reason};
 use super::payment::Outcome;
 use super::stock::Change;
-use super::{Checkout, INITIAL_STOCK, ORDERS_PER_PRODUCT, QUANTITY, STOCK, order_id, product};
+use super::{Checkout, ORDERS_PER_CATALOG, QUANTITY, STOCK, catalog, order_id};
 use crate::Error;
 
 /// The result of the audit.
@@ -42,8 +42,9 @@ impl Audit {
 
     pub(super) async fn read(checkout: &Checkout, orders: u32) -> Result<Self, Error> {
         let (mut audit, mut mentions) = (Self::default(), BTreeMap::new());
-        for first in (0..orders).step_by(ORDERS_PER_PRODUCT as usize) {
-            audit.read_stock(checkout, product(first), &mut mentions).await?;
+        for (product, units) in (0..orders).step_by(ORDERS_PER_CATALOG as usize).flat_map(catalog) {
+            audit.stocked += i64::from(units);
+            audit.read_stock(checkout, product, &mut mentions).await?;
         }
         for id in (0..orders).map(order_id) {
             let (order, payment) = (
@@ -106,8 +107,7 @@ impl Audit {
             (available != i64::from(loaded))
                 .then(|| format!("the snapshot of {product} gives {loaded}, not {available}")),
         );
-        (self.stocked, self.available) =
-            (self.stocked + i64::from(INITIAL_STOCK), self.available + available);
+        self.available += available;
         Ok(())
     }
 

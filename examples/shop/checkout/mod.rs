@@ -10,6 +10,7 @@ mod order;
 mod payment;
 mod stock;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,9 +39,10 @@ const PARTITIONS: u32 = 3;
 /// How soon another orchestrator takes over the steps of one that has died.
 const LEASE: Duration = Duration::from_secs(1);
 
-/// The orders that share a product, and that product's stock. It does not suffice for all of them.
-const ORDERS_PER_PRODUCT: u32 = 50;
-const INITIAL_STOCK: u32 = 86;
+/// After this many orders, the shop offers new products.
+const ORDERS_PER_CATALOG: u32 = 100;
+
+/// How many units each order asks for.
 const QUANTITY: u32 = 2;
 
 /// The handles on the checkout's topics.
@@ -89,13 +91,15 @@ impl Checkout {
         Ok(self.client.project(STATUS, [ORDERS], view).build().await?)
     }
 
-    /// Places the order with this number, and stocks its product if that is new. One card in ten is
-    /// declined, and for one in fifty the bank never responds.
+    /// Places the order with this number, and stocks the products of a new catalog. One card in ten
+    /// is declined, and for one in fifty the bank never responds.
     pub(crate) async fn place(&self, number: u32, timeout: Duration) -> Result<Token, Error> {
-        let product = product(number);
-        if number.is_multiple_of(ORDERS_PER_PRODUCT) {
-            self.stock.execute(product.clone(), &stock::Command::Introduce(INITIAL_STOCK)).await?;
+        if number.is_multiple_of(ORDERS_PER_CATALOG) {
+            for (product, units) in catalog(number) {
+                self.stock.execute(product, &stock::Command::Introduce(units)).await?;
+            }
         }
+        let (product, _) = product(number);
         let card = match (number % 10, number % 50) {
             (0, _) => Card::Declined,
             (_, 7) => Card::Unreachable,
@@ -116,8 +120,20 @@ fn order_id(number: u32) -> String {
     format!("order-{number}")
 }
 
-fn product(order_number: u32) -> String {
-    format!("product-{}", order_number / ORDERS_PER_PRODUCT)
+/// An order's product, and that product's initial stock. A tenth of the orders compete for a limited
+/// product, which suffices for half of them. The others are spread over several products, because
+/// the commands of one product run one after another.
+fn product(order_number: u32) -> (String, u32) {
+    let catalog = order_number / ORDERS_PER_CATALOG;
+    match order_number % 10 {
+        5 => (format!("product-{catalog}-limited"), ORDERS_PER_CATALOG / 20 * QUANTITY),
+        _ => (format!("product-{catalog}-{}", order_number % 7), ORDERS_PER_CATALOG / 5 * QUANTITY),
+    }
+}
+
+/// The products of the catalog that starts with this order, and their initial stock.
+fn catalog(first_order: u32) -> BTreeMap<String, u32> {
+    (first_order..first_order + ORDERS_PER_CATALOG).map(product).collect()
 }
 
 /// Encodes a variant of an enum that has `#[serde(tag = "type")]`, as an event of that type.
