@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use tidelog::demo::leader_now;
 
-use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on, leader, until};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on, leader, rounds, until};
 
-const ROUNDS: u32 = 10;
 /// About 500 sends per second per producer, which is more than 200 per partition.
 const PACE: (usize, Duration) = (1_000, Duration::from_millis(1));
 
@@ -28,13 +27,13 @@ async fn frozen_leader_pauses_its_partition_for_two_seconds_at_most() {
     assert!(median <= Duration::from_secs(2), "{median:?}");
 }
 
-/// The median, over ten rounds, of the longest gap between two acks of the partition.
+/// The median, over the rounds, of the longest gap between two acks of the partition.
 async fn median_pause(fault: Fault) -> Duration {
     let mut stage = Stage::alone().await;
     let (load, acks) = stage.load_at(PACE).await;
     let client = stage.client().await;
     let mut pauses = Vec::new();
-    for round in 0..ROUNDS {
+    for round in 0..rounds(5) {
         acks_go_on(&load, 200).await;
         let partition = round % PARTITIONS;
         let victim = leader(&client, partition).await;

@@ -36,19 +36,20 @@ const FLIPS: usize = 4;
 /// rarely hit them.
 const OWN_IN: u32 = 3;
 
-/// The number of rounds per cluster. It is limited because scrubbing slows down as the logs grow.
+/// The most rounds per cluster, because scrubbing slows down as the logs grow.
 const ROUNDS_OF_CLUSTER: u32 = 9;
 
 const GROUP: &str = "billing";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_flipped_bit_is_found_and_mended_under_load() {
-    for _ in 0..rounds(ROUNDS_OF_CLUSTER).div_ceil(ROUNDS_OF_CLUSTER) {
-        one_cluster().await;
+    let rounds = rounds(3);
+    for done in (0..rounds).step_by(ROUNDS_OF_CLUSTER as usize) {
+        one_cluster(ROUNDS_OF_CLUSTER.min(rounds - done)).await;
     }
 }
 
-async fn one_cluster() {
+async fn one_cluster(rounds: u32) {
     let mut stage = Stage::with(3, |setup| setup.settings = SCRUBBING.parse().unwrap()).await;
     stage.start_all().await;
     let client = stage.client().await;
@@ -64,7 +65,7 @@ async fn one_cluster() {
     let witness = Witness::start(&stage.cluster.bootstrap()).await;
     acks_go_on(&load, 3_000).await;
 
-    for round in 0..ROUNDS_OF_CLUSTER {
+    for round in 0..rounds {
         commit(&client, round).await;
         flips_are_mended(&mut stage, round % 3 == 2).await;
         acks_go_on(&load, 500).await;

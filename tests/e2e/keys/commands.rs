@@ -11,7 +11,7 @@ fn ask(stage: &Stage, command: &str, input: &[u8]) -> Ended {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_appended_read_and_restored_from_a_backup() {
-    let stage = Stage::alone().await;
+    let stage = Stage::ready().await;
     let out = |command: &str| ask(&stage, command, b"").succeeded().stdout;
     out("topic create seats --partitions 3 -c key.versions=true -c key.partition.delimiter=/");
     let written = ask(
@@ -45,7 +45,7 @@ async fn keys_are_appended_read_and_restored_from_a_backup() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn schemas_are_managed_and_their_records_decoded() {
-    let stage = Stage::alone().await;
+    let stage = Stage::ready().await;
     let out = |command: &str, input: &[u8]| ask(&stage, command, input).succeeded().stdout;
     let schema = |more: &str| {
         format!(
@@ -89,7 +89,7 @@ async fn schemas_are_managed_and_their_records_decoded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn why_prints_a_tree_and_keeps_control_characters_out() {
-    let stage = Stage::alone().await;
+    let stage = Stage::ready().await;
     ask(&stage, "topic create events", b"").succeeded();
     for headers in
         ["ce_id=a -H ce_type=Placed", "ce_id=b -H ce_type=Paid\x1b[2J -H ce_causationid=a"]

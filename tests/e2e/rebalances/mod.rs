@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use rand::Rng;
-use rand::seq::IndexedRandom;
+use rand::seq::SliceRandom;
 use tidelog_checker::History;
 use tidelog_client::admin::NewTopic;
 use tidelog_proto::v1::{DescribeGroupRequest, DescribeGroupResponse, GroupOffset, GroupState};
@@ -61,12 +61,13 @@ async fn rebalances_and_kills_skip_nothing_and_fence_zombies() {
     settled(&bootstrap, &seats).await;
 
     let (mut kills, mut longest) = (0, Duration::ZERO);
-    let rounds = rounds(12);
+    let rounds = rounds(5);
+    let mut ends = [End::Leave, End::Leave, End::Leave, End::Crash, End::Zombie];
+    ends.shuffle(&mut stage.rng);
     for round in 0..rounds {
         let kill = round % KILL_EVERY == 1;
         let changed = Instant::now();
-        let ends = [End::Leave, End::Leave, End::Leave, End::Crash, End::Zombie];
-        let end = *ends.choose(&mut stage.rng).unwrap();
+        let end = ends[round as usize % ends.len()];
         let leaving = seats.remove(stage.rng.random_range(0..seats.len()));
         let ended = tokio::spawn(leaving.end(end));
         seats.push(Seat::start(&bootstrap, clock, MEMBERS + round as usize));

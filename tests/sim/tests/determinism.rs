@@ -6,7 +6,7 @@ use std::process::Command;
 /// The minimum trace length. A shorter trace would make the comparison meaningless.
 const LINES_MIN: usize = 10_000;
 
-/// The seeds to run twice. Seed 4 drops messages, and 8 and 45 add and remove brokers. Seeds 4, 8,
+/// The seeds to repeat. Seed 4 drops messages, and 8 and 45 add and remove brokers. Seeds 4, 8,
 /// 9 and 32 have Kafka clients, with a classic group in 9 and a KIP-848 member in 32.
 const SEEDS: [u64; 8] = [1, 2, 3, 4, 8, 9, 32, 45];
 
@@ -27,35 +27,29 @@ fn trace_with(flags: &[&str], seed: u64, name: &Path) -> Vec<u8> {
     std::fs::read(name).unwrap()
 }
 
-#[test]
-fn same_seed_gives_the_same_trace() {
+/// Returns how many messages the seed dropped.
+fn assert_repeats(seed: u64) -> usize {
     let dir = tempfile::tempdir().unwrap();
-    for seed in SEEDS {
-        let (one, two) =
-            (trace(seed, &dir.path().join("one")), trace(seed, &dir.path().join("two")));
-        let (one, two) = (String::from_utf8(one).unwrap(), String::from_utf8(two).unwrap());
-        let differs = one.lines().zip(two.lines()).position(|(one, two)| one != two);
-        let shown = differs.map(|at| (at, one.lines().nth(at), two.lines().nth(at)));
-        assert!(one == two, "seed {seed} did not repeat itself, first at line {shown:?}");
-        assert!(one.lines().count() >= LINES_MIN, "{} lines", one.lines().count());
-    }
+    let [one, two, brief] = [&[][..], &[], &["--brief"]].map(|flags| {
+        String::from_utf8(trace_with(flags, seed, &dir.path().join("trace"))).unwrap()
+    });
+    let differs = one.lines().zip(two.lines()).position(|(one, two)| one != two);
+    let shown = differs.map(|at| (at, one.lines().nth(at), two.lines().nth(at)));
+    assert!(one == two, "seed {seed} did not repeat itself, first at line {shown:?}");
+    assert!(one.lines().count() >= LINES_MIN, "{} lines", one.lines().count());
+    // Ranges run their seeds with `--brief`, so a violation must reproduce without that flag.
+    let is_event = |line: &&str| !matches!(line.split_whitespace().nth(1), Some("net" | "disk"));
+    assert!(one.lines().filter(is_event).eq(brief.lines()), "seed {seed} differs with --brief");
+    one.matches(" net Drop ").count()
 }
 
-/// Ranges run their seeds with `--brief`, so a violation must reproduce without that flag.
 #[test]
-fn brief_run_is_the_same_but_for_messages_and_disks() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut dropped = 0;
-    for seed in SEEDS {
-        let [whole, brief] = [&[][..], &["--brief"]].map(|flags| {
-            String::from_utf8(trace_with(flags, seed, &dir.path().join("trace"))).unwrap()
-        });
-        let is_event =
-            |line: &&str| !matches!(line.split_whitespace().nth(1), Some("net" | "disk"));
-        assert!(whole.lines().filter(is_event).eq(brief.lines()), "seed {seed}");
-        dropped += whole.matches(" net Drop ").count();
-    }
-    assert!(dropped > 0, "no trace tells of a message that was dropped");
+fn same_seed_gives_the_same_trace_with_or_without_brief() {
+    let dropped: usize = std::thread::scope(|scope| {
+        let runs = SEEDS.map(|seed| scope.spawn(move || assert_repeats(seed)));
+        runs.into_iter().map(|run| run.join().unwrap()).sum()
+    });
+    assert!(dropped > 0, "no trace shows a dropped message");
 }
 
 #[test]
