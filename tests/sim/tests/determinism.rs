@@ -27,7 +27,7 @@ fn trace_with(flags: &[&str], seed: u64, name: &Path) -> Vec<u8> {
     std::fs::read(name).unwrap()
 }
 
-/// Returns how many messages the seed dropped.
+/// Asserts that runs of `seed` have the same trace. Returns how many network messages a run dropped.
 fn assert_repeats(seed: u64) -> usize {
     let dir = tempfile::tempdir().unwrap();
     let [one, two, brief] = [&[][..], &[], &["--brief"]].map(|flags| {
@@ -37,7 +37,7 @@ fn assert_repeats(seed: u64) -> usize {
     let shown = differs.map(|at| (at, one.lines().nth(at), two.lines().nth(at)));
     assert!(one == two, "seed {seed} did not repeat itself, first at line {shown:?}");
     assert!(one.lines().count() >= LINES_MIN, "{} lines", one.lines().count());
-    // Ranges run their seeds with `--brief`, so a violation must reproduce without that flag.
+    // `--seeds` runs each seed with `--brief`. A violation that it finds must also show in a full trace.
     let is_event = |line: &&str| !matches!(line.split_whitespace().nth(1), Some("net" | "disk"));
     assert!(one.lines().filter(is_event).eq(brief.lines()), "seed {seed} differs with --brief");
     one.matches(" net Drop ").count()

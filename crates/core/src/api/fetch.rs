@@ -250,7 +250,8 @@ impl Reader {
         self.view.progress.log_start..end
     }
 
-    /// See [`complete_from`]. It covers what was removed while the last read ran.
+    /// The partition's current [`complete_from`] offset. The view of the last read would miss a
+    /// compaction that ran during that read.
     pub(super) fn complete_from(&self) -> Offset {
         complete_from(&self.partition.watermarks().progress)
     }

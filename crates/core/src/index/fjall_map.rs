@@ -14,11 +14,14 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use crate::{Map, OpenMap, Pair, Put, SledMaps, limits};
 
-/// The size at which the write buffer is flushed. Up to three are in memory, each at over twice this size.
+/// The size at which a write buffer (memtable) is flushed to a file. Up to three buffers are in memory,
+/// and each takes more than this size because of its overhead per row.
 const WRITE_BUFFER_BYTES: u64 = 8 << 20;
 
-/// How many flushed buffers are compacted together, and the size of the resulting files.
+/// How many flushed write buffers (level 0 files) trigger a compaction of the store.
 const BUFFERS_PER_COMPACTION: u8 = 8;
+
+/// The target size of the files that the store's compaction writes.
 const TABLE_BYTES: u64 = 32 << 20;
 
 /// A filter of this size lets about one in a hundred lookups of absent keys read the file.

@@ -19,7 +19,8 @@ use crate::{Error, Session, invalid};
 
 const CURSOR_BYTES_MAX: usize = 600;
 
-/// How many records each partition returns beyond its share, because small shares vary the most.
+/// Extra records that a scan requests from each partition, because the few keys of a small page are
+/// spread unevenly over the partitions.
 const SHARE_MARGIN: usize = 16;
 
 pub(in crate::api) async fn scan(

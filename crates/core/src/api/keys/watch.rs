@@ -69,7 +69,7 @@ struct Update {
     records: Vec<KeyRecord>,
     next: Offset,
     has_just_caught_up: bool,
-    /// These are held until the client's stream takes the update.
+    /// The records' memory and the scan's permit. Both are released when the update becomes a response.
     _resources: (Reservation, Option<OwnedSemaphorePermit>),
 }
 

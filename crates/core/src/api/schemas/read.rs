@@ -117,7 +117,8 @@ impl Registry<'_> {
         Box::pin(self.read_settings(subject, operation))
     }
 
-    /// Like [`Self::settings`], for a caller that changes them and need not be allowed to describe.
+    /// Like [`Self::settings`], but requires the `AlterConfigs` permission instead of `Describe` or
+    /// `DescribeConfigs`. Use it for the response to a change.
     pub fn settings_to_change<'a>(&'a self, subject: Option<&'a str>) -> Response<'a, Settings> {
         Box::pin(self.read_settings(subject, Operation::AlterConfigs))
     }
