@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use tidelog_proto::v1;
 use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tonic::transport::Channel;

@@ -12,7 +12,7 @@ mod recorder;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use tidelog_checker::History;
 use tidelog_client::admin::NewTopic;

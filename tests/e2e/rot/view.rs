@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use rand::Rng;
+use rand::RngExt;
 use tidelog_client::admin::NewTopic;
 use tidelog_proto::v1;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;

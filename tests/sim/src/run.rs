@@ -11,8 +11,8 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
-use rand_seed::SeedableRng;
-use rand_seed::rngs::StdRng;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 
 use tidelog_types::canary::{Canary, plant};
 

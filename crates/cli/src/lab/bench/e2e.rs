@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use rand::RngCore;
+use rand::Rng;
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Offset};
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 /// The number of distinct random record values to generate. With only a few, a batch would repeat
 /// them and so become compressible.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use tidelog_client::admin::{NewTopic, OffsetAt};
 use tidelog_client::{Client, Error, Offset, PartitionId, TopicName, TopicPartition};
 

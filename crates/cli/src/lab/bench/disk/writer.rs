@@ -13,7 +13,7 @@ use std::thread;
 
 use clap::Args;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use crate::terminal::Failure;
 

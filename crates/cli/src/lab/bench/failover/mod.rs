@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clap::Args;
-use rand::RngCore;
+use rand::Rng;
 use serde::Serialize;
 use tidelog_client::Client;
 use tokio::time::Instant;
