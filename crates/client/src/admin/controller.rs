@@ -2,24 +2,27 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_types::{ErrorCode, Kind};
 use tokio::time::{Instant, sleep};
 
 use super::{Admin, ResponseFuture, ResultsFuture, admin, pending_items};
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Backoff, Channel, best_error};
+use crate::cluster::{ANY_BROKER, AnyMessage, Backoff, Channel, best_error};
 
 /// How long the client waits for one broker to respond before it tries the next broker.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends one attempt of a change of any type, for [`Admin::at_controller`].
+type AnyChange<'a> = dyn Fn(Channel, &[usize], u32) -> ResultsFuture<AnyMessage> + Sync + 'a;
 
 impl Admin {
     /// Sends an idempotent metadata change to the controller, and returns its single result. It
     /// retries like [`Admin::at_controller`].
     pub(super) async fn change<R>(
         &self,
-        call: impl Fn(AdminServiceClient<Channel>, u32) -> ResponseFuture<R>,
+        call: impl Fn(AdminServiceClient<Channel>, u32) -> ResponseFuture<R> + Sync,
     ) -> Result<R, Error>
     where
         R: Send + 'static,
@@ -31,12 +34,16 @@ impl Admin {
     /// other than the admin service.
     pub(super) async fn change_over<R: Send + 'static>(
         &self,
-        call: impl Fn(Channel, u32) -> ResponseFuture<R>,
+        call: impl Fn(Channel, u32) -> ResponseFuture<R> + Sync,
     ) -> Result<R, Error> {
         let call = |channel, _: &[usize], timeout_ms| {
             let response = call(channel, timeout_ms);
-            async move { Ok(response.await?.map(|response| vec![response])) }.boxed()
+            response.map_ok(|response| response.map(|it| vec![AnyMessage::new(it)])).boxed()
         };
+        self.change_one(&call).await.map(AnyMessage::restore)
+    }
+
+    async fn change_one(&self, call: &AnyChange<'_>) -> Result<AnyMessage, Error> {
         let mut results = self.at_controller(1, call, |response, _| Ok(response)).await?;
         results
             .pop()
@@ -53,7 +60,7 @@ impl Admin {
     /// `items` is the number of items. `call` sends the items with the given indexes. `read`
     /// converts one item's result. Its second argument is true if an earlier attempt got no
     /// response, and so may already have made the change.
-    pub(super) async fn at_controller<R, T>(
+    pub(super) async fn at_controller<R: Send + 'static, T>(
         &self,
         items: usize,
         call: impl Fn(Channel, &[usize], u32) -> ResultsFuture<R>,

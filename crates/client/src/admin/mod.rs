@@ -131,7 +131,7 @@ impl Admin {
 
     /// Sends each item to the leader of its partition, and retries retriable failures for up to
     /// `within`.
-    async fn by_leader<R, T>(
+    async fn by_leader<R: Send + 'static, T>(
         &self,
         partitions: &[TopicPartition],
         within: Duration,

@@ -1,13 +1,13 @@
 //! Sends a request that any broker can serve, failing over from one broker to the next.
 
-use std::future::Future;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep};
-use tonic::{Response, Status};
+use tonic::Response;
 
+use super::erased::{AnyCall, AnyMessage, PendingResponse, erase};
 use super::{Backoff, Channel, Cluster, best_error};
 use crate::Error;
 
@@ -52,15 +52,22 @@ impl Cluster {
     ///
     /// Unlike [`Cluster::request_any`], this never has two attempts in flight, so it suits writes
     /// and long polls.
-    pub(crate) async fn request_in_turn<T, F>(
+    pub(crate) async fn request_in_turn<T: Send + 'static, F: PendingResponse<T>>(
         &self,
         preferred: &PreferredBroker,
         timeouts: Timeouts,
-        call: impl Fn(Channel) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        call: impl Fn(Channel) -> F + Sync,
+    ) -> Result<T, Error> {
+        let call = |channel| erase(call(channel));
+        self.fail_over(preferred, timeouts, &call).await.map(AnyMessage::restore)
+    }
+
+    async fn fail_over(
+        &self,
+        preferred: &PreferredBroker,
+        timeouts: Timeouts,
+        call: &AnyCall<'_>,
+    ) -> Result<AnyMessage, Error> {
         let deadline = Instant::now() + timeouts.total;
         let mut backoff = Backoff::long();
         let mut failed = Vec::<(String, Error)>::new();
@@ -77,7 +84,7 @@ impl Cluster {
                 if left.is_zero() {
                     return Err(best_error(failed));
                 }
-                match self.request(&address, left.min(timeouts.per_broker), &call).await {
+                match self.call(&address, left.min(timeouts.per_broker), call).await {
                     Err(error) if error.is_retriable() => {
                         if let Error::Refused(rejection) = &error {
                             pause = pause.max(rejection.retry_after.unwrap_or_default());
@@ -87,7 +94,7 @@ impl Cluster {
                     }
                     response => {
                         *preferred.0.locked() = Some(address);
-                        return response;
+                        return response.map(Response::into_inner);
                     }
                 }
             }

@@ -7,30 +7,29 @@
 
 mod authenticated;
 mod channel;
+mod erased;
 mod failover;
 mod metadata;
 mod old_brokers;
 mod refresh;
+mod request;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
-use tidelog_proto::NOT_READY_HEADER;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_proto::v1::{self, DescribeClusterRequest, DescribeClusterResponse};
 use tidelog_types::ErrorCode;
 use tidelog_types::sync::MutexExt;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep};
 use tonic::{Response, Status};
 
 pub(crate) use authenticated::Channel;
 pub(crate) use channel::{BATCH_MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
+pub(crate) use erased::{AnyMessage, PendingResponse};
 pub(crate) use failover::{PreferredBroker, Timeouts, call};
 pub(crate) use metadata::{Leader, TopicMetadata};
 pub(crate) use old_brokers::OldBrokers;
@@ -43,13 +42,6 @@ use refresh::Refreshes;
 
 /// The address shown in errors when the request was not for a particular broker.
 pub(crate) const ANY_BROKER: &str = "any";
-
-/// How long to wait for a broker before sending the same request to the next one as well.
-const HEDGE_DELAY: Duration = Duration::from_millis(150);
-
-/// How long to wait for a better response after one from a broker that says it is not ready. Such a
-/// broker's metadata may be stale, so the client prefers a response from a ready broker.
-const READY_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of a [`crate::ClientBuilder`].
 #[derive(Clone, Debug)]
@@ -231,111 +223,6 @@ impl Cluster {
         addresses
     }
 
-    /// Sends a request to the broker at `address`, with a timeout of `within`.
-    pub(crate) async fn request<T, F>(
-        &self,
-        address: &str,
-        within: Duration,
-        call: impl FnOnce(Channel) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.call(address, within, call).await.map(Response::into_inner)
-    }
-
-    /// Like [`Cluster::request`] with the request timeout, but sends the request again if the
-    /// broker throttles it or asks for reauthentication.
-    pub(crate) async fn request_at<T, F>(
-        &self,
-        address: &str,
-        call: impl Fn(Channel) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        while_deferred(self.request_timeout(), |left| self.request(address, left, &call)).await
-    }
-
-    /// Like [`Cluster::request`], but keeps the response's headers.
-    async fn call<T, F>(
-        &self,
-        address: &str,
-        within: Duration,
-        call: impl FnOnce(Channel) -> F,
-    ) -> Result<Response<T>, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        let channel = self.control(address)?;
-        let error = match timeout(within, call(channel)).await {
-            Ok(Ok(response)) => return Ok(response),
-            Ok(Err(status)) => Error::from_status(address, &status),
-            Err(_) => Error::TimedOut { address: address.to_owned(), after: within },
-        };
-        if !matches!(error, Error::Refused(_)) {
-            // The connection may be broken, so make the next request open a new one.
-            self.control.locked().remove(address);
-        }
-        Err(error)
-    }
-
-    /// Sends a request to one broker, and also to the next one whenever an attempt fails or is
-    /// slow. Returns the first response or non-retriable error.
-    ///
-    /// A broker can mark its response with a "not ready" header, which means that its metadata may
-    /// be stale. Such a response is used only if no ready broker responds.
-    pub(crate) async fn request_any<T, F>(
-        &self,
-        within: Duration,
-        call: impl Fn(Channel) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        while_deferred(within, |left| self.hedge(left, &call)).await
-    }
-
-    /// Asks each broker at most once, for [`Cluster::request_any`].
-    async fn hedge<T, F>(&self, within: Duration, call: impl Fn(Channel) -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        let deadline = Instant::now() + within;
-        let mut addresses = self.addresses(None).into_iter();
-        let mut in_flight = FuturesUnordered::new();
-        let mut failed = Vec::new();
-        let (mut fallback, mut fallback_at) = (None, deadline);
-        loop {
-            if let Some(address) = addresses.next() {
-                let left = deadline.saturating_duration_since(Instant::now());
-                let call = &call;
-                in_flight.push(async move {
-                    let result = self.call(&address, left, call).await;
-                    (address, result)
-                });
-            } else if in_flight.is_empty() {
-                return fallback.ok_or_else(|| best_error(failed));
-            }
-            let (address, result) = tokio::select! {
-                biased;
-                Some(finished) = in_flight.next() => finished,
-                () = sleep_until(fallback_at), if fallback.is_some() => {
-                    return fallback.ok_or_else(|| best_error(failed));
-                }
-                () = sleep(HEDGE_DELAY), if addresses.len() > 0 => continue,
-            };
-            match result {
-                Err(error) if error.is_retriable() => failed.push((address, error)),
-                Ok(response) if response.metadata().contains_key(NOT_READY_HEADER) => {
-                    fallback_at = fallback_at.min(Instant::now() + READY_BROKER_TIMEOUT);
-                    fallback.get_or_insert(response.into_inner());
-                }
-                result => return result.map(Response::into_inner),
-            }
-        }
-    }
-
     fn control(&self, address: &str) -> Result<Channel, Error> {
         if let Some(channel) = self.control.locked().get(address) {
             return Ok(channel.clone());
@@ -348,28 +235,6 @@ impl Cluster {
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cluster").field("config", &self.config).finish_non_exhaustive()
-    }
-}
-
-/// Repeats `attempt` for up to `within`, while a broker throttles it or asks for reauthentication.
-/// `attempt` receives the time that is left.
-async fn while_deferred<T, F>(within: Duration, attempt: impl Fn(Duration) -> F) -> Result<T, Error>
-where
-    F: Future<Output = Result<T, Error>>,
-{
-    let deadline = Instant::now() + within;
-    let mut backoff = Backoff::long();
-    loop {
-        match attempt(deadline.saturating_duration_since(Instant::now())).await {
-            Err(error) if error.is_deferral() => {
-                let pause = backoff.next().max(error.retry_after());
-                if Instant::now() + pause >= deadline {
-                    return Err(error);
-                }
-                sleep(pause).await;
-            }
-            result => return result,
-        }
     }
 }
 

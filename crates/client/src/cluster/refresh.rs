@@ -15,7 +15,8 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::{ErrorCode, TopicName, TopicPartition};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Backoff, Cluster, TopicMetadata, metadata_client, unreachable, while_deferred};
+use super::request::while_deferred;
+use super::{Backoff, Cluster, TopicMetadata, metadata_client, unreachable};
 use crate::Error;
 use crate::error::BrokerError;
 

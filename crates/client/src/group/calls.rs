@@ -1,6 +1,5 @@
 //! Requests to the group service. Any broker accepts them and forwards them to the coordinator.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,7 +12,9 @@ use tonic::{Request, Response, Status};
 
 use super::{CommittedOffset, partition};
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Channel, Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
+use crate::cluster::{
+    ANY_BROKER, Channel, Cluster, PendingResponse, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts,
+};
 use crate::error::BrokerError;
 use crate::producer::transaction_client;
 
@@ -156,14 +157,11 @@ impl GroupClient {
     }
 
     /// Sends a request with failover between brokers. It may be executed more than once.
-    pub(crate) async fn request<T, F>(
+    pub(crate) async fn request<T: Send + 'static, F: PendingResponse<T>>(
         &self,
         within: Duration,
-        call: impl Fn(Channel) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        call: impl Fn(Channel) -> F + Send + Sync,
+    ) -> Result<T, Error> {
         let timeouts = Timeouts { per_broker: ATTEMPT_TIMEOUT, total: within };
         self.cluster.request_in_turn(&self.preferred, timeouts, call).await
     }

@@ -35,14 +35,15 @@ use tidelog_proto::v1;
 use tidelog_proto::v1::queue_service_client::QueueServiceClient;
 use tidelog_types::Offset;
 use tokio::sync::OnceCell;
-use tonic::{Response, Status};
 
 pub(crate) use self::admin::list;
 pub use self::admin::{NewQueue, QueueDescription, QueueProgress, QueueSettings, QueueSummary};
 pub use self::delivery::{Action, Job, Outcome, Receipt};
 pub use self::message::{Message, Sent};
 pub use self::worker::{Worker, WorkerStats};
-use crate::cluster::{ANY_BROKER, Channel, Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
+use crate::cluster::{
+    ANY_BROKER, Channel, Cluster, PendingResponse, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts,
+};
 use crate::{Error, Handler};
 
 /// How long the client waits for one broker before it tries the next. The broker itself waits for a
@@ -105,15 +106,12 @@ impl Calls {
     }
 
     /// Sends a request that the broker may hold for `wait`. It may be executed more than once.
-    async fn request<R: Clone, T, F>(
+    async fn request<R: Clone + Send + Sync, T: Send + 'static, F: PendingResponse<T>>(
         &self,
         request: R,
         wait: Duration,
-        call: impl Fn(QueueServiceClient<Channel>, R) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        call: impl Fn(QueueServiceClient<Channel>, R) -> F + Send + Sync,
+    ) -> Result<T, Error> {
         let total = self.cluster.request_timeout() + wait;
         let timeouts = Timeouts { per_broker: ATTEMPT_TIMEOUT + wait, total };
         let attempt = |channel| {

@@ -1,7 +1,6 @@
 //! Sends requests to the security service, and decides which failures are safe to retry.
 
 use std::error::Error as _;
-use std::future::Future;
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
@@ -9,11 +8,13 @@ use tidelog_proto::v1;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient;
 use tidelog_types::ErrorCode;
 use tokio::time::{Instant, sleep};
-use tonic::{Code, ConnectError, Response, Status};
+use tonic::{Code, ConnectError, Status};
 
 use super::Security;
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Backoff, Channel, OldBrokers, RESPONSE_BYTES_MAX, best_error};
+use crate::cluster::{
+    ANY_BROKER, Backoff, Channel, OldBrokers, PendingResponse, RESPONSE_BYTES_MAX, best_error,
+};
 
 /// How long the client waits for one broker to make a change. It covers a controller election and
 /// the wait for the other brokers to confirm.
@@ -39,41 +40,36 @@ pub(super) struct Changed<T> {
 
 impl Security {
     /// Sends a request that changes nothing to any broker.
-    pub(super) async fn read<Q: Clone, T, F>(
+    pub(super) async fn read<Q: Clone + Send + Sync, T: Send + 'static, F: PendingResponse<T>>(
         &self,
         request: Q,
-        call: impl Fn(Stub, Q) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        call: impl Fn(Stub, Q) -> F + Send + Sync,
+    ) -> Result<T, Error> {
         let old_brokers = OldBrokers::among(self.cluster.addresses(None).len());
         let call = |channel| call(stub(channel), request.clone()).map_err(old_brokers.observer());
         self.cluster.request_any(self.cluster.request_timeout(), call).await
     }
 
     /// Sends a change that is safe to repeat.
-    pub(super) async fn change<Q: Clone, T, F>(
+    pub(super) async fn change<Q: Clone + Send + Sync, T: Send + 'static, F: PendingResponse<T>>(
         &self,
         request: Q,
-        call: impl Fn(Stub, Q) -> F,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        call: impl Fn(Stub, Q) -> F + Send + Sync,
+    ) -> Result<T, Error> {
         Ok(self.change_with(IfUnknown::Retry, request, call).await?.response)
     }
 
     /// Sends a change to one broker at a time. Each broker forwards it to the controller.
-    pub(super) async fn change_with<Q: Clone, T, F>(
+    pub(super) async fn change_with<
+        Q: Clone + Send + Sync,
+        T: Send + 'static,
+        F: PendingResponse<T>,
+    >(
         &self,
         if_unknown: IfUnknown,
         request: Q,
-        call: impl Fn(Stub, Q) -> F,
-    ) -> Result<Changed<T>, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        call: impl Fn(Stub, Q) -> F + Send + Sync,
+    ) -> Result<Changed<T>, Error> {
         let deadline = Instant::now() + self.cluster.request_timeout();
         let addresses = self.cluster.addresses(None);
         let old_brokers = OldBrokers::among(addresses.len());

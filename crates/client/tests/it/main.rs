@@ -13,3 +13,4 @@ mod random;
 mod reader;
 mod runner;
 mod security;
+mod send;

@@ -7,10 +7,11 @@ use std::time::Duration;
 use tidelog_proto::v1;
 use tidelog_proto::v1::transaction_service_client::TransactionServiceClient;
 use tidelog_types::TransactionalId;
-use tonic::{Response, Status};
 
 use crate::Error;
-use crate::cluster::{ANY_BROKER, Channel, Cluster, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts};
+use crate::cluster::{
+    ANY_BROKER, Channel, Cluster, PendingResponse, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts,
+};
 use crate::producer::window::Identity;
 
 /// How long the client waits for one broker before it tries the next. It covers the coordinator's
@@ -68,10 +69,10 @@ impl TransactionClient {
     }
 
     /// Sends a request within the client's request timeout. It may be executed more than once.
-    pub(crate) async fn request<T, F>(&self, call: impl Fn(Channel) -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+    pub(crate) async fn request<T: Send + 'static, F: PendingResponse<T>>(
+        &self,
+        call: impl Fn(Channel) -> F + Send + Sync,
+    ) -> Result<T, Error> {
         let timeouts =
             Timeouts { per_broker: ATTEMPT_TIMEOUT, total: self.cluster.request_timeout() };
         self.cluster.request_in_turn(&self.preferred, timeouts, call).await
