@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use futures_util::FutureExt;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::mpsc;
 
@@ -31,7 +32,7 @@ impl<K: Ord, M> Tasks<K, M> {
             return running.clone();
         }
         let (mailbox, messages) = mpsc::channel(MAILBOX_MAX);
-        tokio::spawn(run(messages));
+        tokio::spawn(run(messages).boxed());
         tasks.insert(key, mailbox.clone());
         mailbox
     }

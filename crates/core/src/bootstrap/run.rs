@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_log::OpenError;
 use tidelog_raft::{
     BackgroundLimits, CompactionConfig, Error as RaftError, Metadata, Node, NodeConfig,
@@ -85,13 +85,15 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     if !core.config.seeds.is_empty() {
         let (config, env) = (core.config().clone(), core.env.clone());
         let announced = join::announce(Arc::clone(&cluster), config, env, advertised.clone());
-        tasks.spawn(announced);
+        tasks.spawn(announced.boxed());
     }
     let (config, env) = (core.config().clone(), core.env.clone());
-    tasks.spawn(handshake::catch_up(Arc::clone(&cluster), config, env, Arc::clone(&handshake)));
-    tasks.spawn(fail_if_declared_lost(cluster.node.fenced_by_peer()));
+    tasks.spawn(
+        handshake::catch_up(Arc::clone(&cluster), config, env, Arc::clone(&handshake)).boxed(),
+    );
+    tasks.spawn(fail_if_declared_lost(cluster.node.fenced_by_peer()).boxed());
     let node = cluster.node.clone();
-    tasks.spawn(async move { Err(node.panicked().await) });
+    tasks.spawn(async move { Err(node.panicked().await) }.boxed());
     tasks.spawn(never_fails(security::follow(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(audit::write(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(reconcile::follow(Arc::clone(&cluster), core.config().clone())));
@@ -114,7 +116,7 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     let journal = core.config.journal.clone();
     tasks.spawn(never_fails(journal::enable(Arc::clone(&cluster), journal)));
     let (config, env) = (core.config().clone(), core.env.clone());
-    tasks.spawn(registry::follow(cluster, config, env, identity, advertised, handshake));
+    tasks.spawn(registry::follow(cluster, config, env, identity, advertised, handshake).boxed());
     while let Some(ended) = tasks.join_next().await {
         match ended {
             Ok(Ok(())) => {}
@@ -141,9 +143,12 @@ async fn fail_if_declared_lost(mut notice: watch::Receiver<Option<String>>) -> R
     }
 }
 
-async fn never_fails(task: impl Future<Output = ()>) -> Result<(), String> {
-    task.await;
-    Ok(())
+/// Adapts a background task that has no error to report. Every background task is boxed, so that
+/// Tokio's task code is compiled only once.
+fn never_fails(
+    task: impl Future<Output = ()> + Send + 'static,
+) -> BoxFuture<'static, Result<(), String>> {
+    task.map(Ok).boxed()
 }
 
 async fn open_cluster(

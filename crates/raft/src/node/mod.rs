@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{FutureExt, join_all};
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
 use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
@@ -203,16 +203,16 @@ impl Node {
         // Start the tasks last. They keep the node alive, so they would run forever if this function
         // then failed or was cancelled.
         let mut tasks = shared.tasks.locked();
-        tasks.spawn(failover::follow_deaths(Arc::clone(&shared), died));
-        tasks.spawn(failover::follow_returns(Arc::clone(&shared)));
-        tasks.spawn(maintenance::clean(Arc::clone(&shared)));
-        tasks.spawn(recycling::delete_when_low(Arc::clone(&shared)));
-        tasks.spawn(heartbeats::send_heartbeats(Arc::clone(&shared)));
-        tasks.spawn(compaction::compact(Arc::clone(&shared)));
-        tasks.spawn(maintenance::save_votes(Arc::clone(&shared)));
-        tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)));
-        tasks.spawn(scrub::scrub(Arc::clone(&shared), suspects));
-        tasks.spawn(disk_monitor::monitor_disk(Arc::clone(&shared)));
+        tasks.spawn(failover::follow_deaths(Arc::clone(&shared), died).boxed());
+        tasks.spawn(failover::follow_returns(Arc::clone(&shared)).boxed());
+        tasks.spawn(maintenance::clean(Arc::clone(&shared)).boxed());
+        tasks.spawn(recycling::delete_when_low(Arc::clone(&shared)).boxed());
+        tasks.spawn(heartbeats::send_heartbeats(Arc::clone(&shared)).boxed());
+        tasks.spawn(compaction::compact(Arc::clone(&shared)).boxed());
+        tasks.spawn(maintenance::save_votes(Arc::clone(&shared)).boxed());
+        tasks.spawn(failover::hand_over_when_full(Arc::clone(&shared)).boxed());
+        tasks.spawn(scrub::scrub(Arc::clone(&shared), suspects).boxed());
+        tasks.spawn(disk_monitor::monitor_disk(Arc::clone(&shared)).boxed());
         Ok(node)
     }
 
