@@ -81,8 +81,16 @@ fn parse(filter: &str) -> Result<EnvFilter, String> {
     // `tidelog_core` crate as well.
     let levels = filter.split(',').filter_map(|part| part.strip_prefix("tidelog_broker="));
     let core: String = levels.map(|level| format!("tidelog_core={level},")).collect();
-    EnvFilter::try_new(format!("{QUIET},{core}{filter}"))
+    // Drop the defaults for modules of a named library, because the most specific directive wins.
+    let quiet = Vec::from_iter(QUIET.split(',').filter(|it| !names_parent(filter, it))).join(",");
+    EnvFilter::try_new(format!("{quiet},{core}{filter}"))
         .map_err(|err| format!("log filter {filter:?} is not allowed: {err}"))
+}
+
+/// Whether `filter` sets the level of a crate or module that contains the target of `directive`.
+fn names_parent(filter: &str, directive: &str) -> bool {
+    let mut targets = filter.split(',').filter_map(|part| Some(part.split_once('=')?.0));
+    targets.any(|target| directive.strip_prefix(target).is_some_and(|rest| rest.starts_with("::")))
 }
 
 #[cfg(test)]
@@ -108,6 +116,22 @@ mod tests {
             );
             assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::ERROR));
         });
+    }
+
+    #[test]
+    fn a_filter_that_names_a_library_applies_to_all_of_its_modules() {
+        for (filter, is_enabled) in [
+            ("openraft=debug", true),
+            ("openraft::raft=debug", true),
+            ("openraft::core=debug", false),
+        ] {
+            let subscriber = tracing_subscriber::registry().with(parse(filter).unwrap());
+            let enabled = tracing::subscriber::with_default(
+                subscriber,
+                || tracing::enabled!(target: "openraft::raft::stream_append", tracing::Level::DEBUG),
+            );
+            assert_eq!(enabled, is_enabled, "{filter}");
+        }
     }
 
     /// openraft logs a line per message and snapshot chunk, which would flood the log.
