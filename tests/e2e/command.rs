@@ -1,8 +1,11 @@
 //! Runs the `tidelog` binary as a user would.
 
-use std::io::Write;
+use std::fs::File;
+use std::io::{Read, Write};
 use std::process::{Command, Output, Stdio};
 
+use rustix::fs::{Mode, OFlags};
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
 
 /// The binary under test.
@@ -35,6 +38,20 @@ pub(crate) fn run(args: &[&str]) -> Ended {
 /// Runs `tidelog` to completion with `input` on stdin.
 pub(crate) fn run_with(args: &[&str], input: &[u8]) -> Ended {
     run_command(tidelog(args), input)
+}
+
+/// Runs a command that must succeed, and returns what it wrote to a terminal on stdout.
+pub(crate) fn run_on_terminal(args: &[&str]) -> String {
+    let screen = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
+    grantpt(&screen).and_then(|()| unlockpt(&screen)).unwrap();
+    let (path, flags) = (ptsname(&screen, []).unwrap(), OFlags::RDWR | OFlags::NOCTTY);
+    let terminal = rustix::fs::open(path, flags | OFlags::CLOEXEC, Mode::empty()).unwrap();
+    let mut child = tidelog(args).stdin(Stdio::null()).stdout(terminal).spawn().unwrap();
+    let mut shown = Vec::new();
+    // The read fails with EIO when the command closes the terminal.
+    let _ = File::from(screen).read_to_end(&mut shown);
+    assert!(child.wait().unwrap().success(), "{args:?}");
+    String::from_utf8(shown).unwrap().replace("\r\n", "\n")
 }
 
 /// Runs `command` to completion with `input` on stdin.

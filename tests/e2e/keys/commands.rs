@@ -1,6 +1,6 @@
 //! `tidelog key`, `tidelog schema` and `tidelog why`.
 
-use crate::command::{Ended, run_with};
+use crate::command::{Ended, run_on_terminal, run_with};
 use crate::stage::Stage;
 
 /// Runs a command, whose words are separated by spaces.
@@ -41,6 +41,17 @@ async fn keys_are_appended_read_and_restored_from_a_backup() {
     out(&format!("topic import {backup} --into copy"));
     assert_eq!(out("key scan copy --prefix f/"), "f/1\tgrace\n");
     out("key append copy f/2 back --expect 2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn control_characters_are_escaped_only_on_a_terminal() {
+    let stage = Stage::ready().await;
+    ask(&stage, "topic create notes -c key.index=true", b"").succeeded();
+    ask(&stage, "key append notes a\tb c\nd\x1b[2J", b"").succeeded();
+    assert_eq!(ask(&stage, "key scan notes", b"").succeeded().stdout, "a\tb\tc\nd\x1b[2J\n");
+    let bootstrap = stage.cluster.bootstrap().join(",");
+    let shown = run_on_terminal(&["key", "scan", "notes", "-b", &bootstrap]);
+    assert_eq!(shown, "a\\tb\tc\\nd\\u{1b}[2J\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

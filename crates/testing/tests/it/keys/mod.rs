@@ -5,6 +5,8 @@ mod reads;
 mod tokens;
 mod watches;
 
+use std::time::Duration;
+
 use tidelog_client::admin::NewTopic;
 use tidelog_client::keys::{Append, AppendError, Keys};
 use tidelog_client::{Client, ErrorCode, ReadRecord};
@@ -24,6 +26,23 @@ pub(crate) async fn start(
     let cluster = Cluster::start(brokers).await.unwrap();
     let client = connect(&cluster).await;
     let keys = create(&client, "t", partitions, configs).await;
+    (cluster, client, keys)
+}
+
+/// Starts one broker with the indexed topic `t`, and compacts it as often as possible.
+async fn start_compacted(configs: &[(&str, &str)]) -> (Cluster, Client, Keys) {
+    let builder = Cluster::builder()
+        .brokers(1)
+        .configure(|config| config.storage.clean_every.0 = Duration::from_millis(100));
+    let cluster = builder.start().await.unwrap();
+    let client = connect(&cluster).await;
+    let compact = [
+        INDEXED,
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    let keys = create(&client, "t", 1, &[&compact, configs].concat()).await;
     (cluster, client, keys)
 }
 

@@ -1,9 +1,8 @@
-use tidelog_client::keys::{Append, History, Keys, Scan};
+use tidelog_client::keys::{Append, History, Scan};
 use tidelog_client::{Compression, Offset, PartitionId, Position, Record, Timestamp, Until};
-use tidelog_testing::Cluster;
 
-use super::{INDEXED, VERSIONED, create, pair, put, start, value};
-use crate::transactions::{connect, eventually};
+use super::{INDEXED, VERSIONED, pair, put, start, start_compacted, value};
+use crate::transactions::eventually;
 
 async fn versions(mut history: History) -> Vec<u64> {
     let mut versions = Vec::new();
@@ -126,19 +125,21 @@ async fn a_read_succeeds_although_some_transaction_is_always_open() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scan_skips_no_key_when_one_partition_holds_most_of_them() {
+    let (_cluster, _client, keys) = start(1, 16, &[INDEXED]).await;
+    let names = Vec::from_iter((0..300).map(|number| format!("k{number:03}")));
+    for (number, names) in (0..).zip(names.chunks(10)) {
+        let partition = PartitionId(if number % 10 == 5 { number / 2 } else { 0 });
+        let append = names.iter().fold(Append::new(), |append, name| append.put(name.clone(), "v"));
+        keys.in_partition(partition).append(append).await.unwrap();
+    }
+    let expected = Vec::from_iter(names.iter().map(|name| format!("{name}=v")));
+    assert_eq!(pairs(keys.scan("").page_records(100)).await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_leaves_the_latest_value_of_each_key() {
-    let builder = Cluster::builder()
-        .brokers(1)
-        .configure(|config| config.storage.clean_every.0 = std::time::Duration::from_millis(100));
-    let cluster = builder.start().await.unwrap();
-    let client = connect(&cluster).await;
-    let compact = [
-        INDEXED,
-        ("cleanup.policy", "compact"),
-        ("segment.ms", "1"),
-        ("min.cleanable.dirty.ratio", "0"),
-    ];
-    let keys: Keys = create(&client, "t", 1, &compact).await;
+    let (_cluster, client, keys) = start_compacted(&[]).await;
     keys.append(put("a", "old").put("b", "old")).await.unwrap();
     keys.append(put("a", "new")).await.unwrap();
     keys.append(Append::new().delete("b")).await.unwrap();

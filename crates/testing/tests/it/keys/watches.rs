@@ -3,11 +3,10 @@ use std::time::Duration;
 
 use tidelog_client::keys::{Append, Change, Watch};
 use tidelog_client::{Compression, PartitionId, Record, TopicPartition};
-use tidelog_testing::Cluster;
 use tokio::time::timeout;
 
-use super::{INDEXED, VERSIONED, create, pair, put, start};
-use crate::transactions::{connect, eventually};
+use super::{INDEXED, VERSIONED, pair, put, start, start_compacted};
+use crate::transactions::eventually;
 
 async fn next(watch: &mut Watch) -> String {
     match watch.next().await.unwrap() {
@@ -68,6 +67,27 @@ async fn a_watch_misses_no_version_while_brokers_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_of_many_partitions_returns_each_key_once_before_it_has_caught_up() {
+    let (_cluster, client, keys) = start(1, 16, &[INDEXED]).await;
+    // There are more partitions than concurrent scans, and each partition has several pages.
+    let names = Vec::from_iter((0..4_000).map(|number| format!("k{number:04}")));
+    let (producer, mut deliveries) = (client.producer().build().await.unwrap(), Vec::new());
+    for name in &names {
+        let record = Record::to("t").key(name.clone()).value("v");
+        deliveries.push(producer.enqueue(record).await.unwrap());
+    }
+    futures_util::future::try_join_all(deliveries).await.unwrap();
+
+    let (mut watch, mut seen) = (keys.watch(""), Vec::new());
+    for _ in &names {
+        seen.push(next(&mut watch).await);
+    }
+    seen.sort();
+    assert_eq!(seen, Vec::from_iter(names.iter().map(|name| format!("{name}=v"))));
+    assert_eq!(next(&mut watch).await, "CaughtUp");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_covers_each_returned_change_and_the_changes_of_other_keys() {
     let (_cluster, _client, keys) = start(1, 1, &[INDEXED]).await;
     let mut watch = keys.watch("a");
@@ -92,19 +112,7 @@ async fn a_token_covers_each_returned_change_and_the_changes_of_other_keys() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stalled_watch_blocks_no_reader_and_starts_again_after_a_tombstone_expires() {
-    let builder = Cluster::builder()
-        .brokers(1)
-        .configure(|config| config.storage.clean_every.0 = Duration::from_millis(100));
-    let cluster = builder.start().await.unwrap();
-    let client = connect(&cluster).await;
-    let compact = [
-        INDEXED,
-        ("cleanup.policy", "compact"),
-        ("segment.ms", "1"),
-        ("min.cleanable.dirty.ratio", "0"),
-        ("delete.retention.ms", "0"),
-    ];
-    let keys = create(&client, "t", 1, &compact).await;
+    let (_cluster, client, keys) = start_compacted(&[("delete.retention.ms", "0")]).await;
     keys.append(put("gone", "soon")).await.unwrap();
     let mut watch = keys.watch("");
     assert_eq!([next(&mut watch).await, next(&mut watch).await], ["gone=soon", "CaughtUp"]);
