@@ -247,7 +247,8 @@ impl Indexer {
             true => Arc::clone(&self.core.decompression_slots).acquire_owned().await.ok(),
             false => None,
         };
-        let (ids_since, now) = (self.core.now().saturating_sub(scope.window), self.core.now());
+        let now = self.core.now();
+        let ids_since = now.saturating_sub(scope.window);
         let step = self.core.env.blocking(move || {
             let _slot = slot;
             Step::decode(batches, &Selection { from, ids_since, now, keys })

@@ -193,11 +193,11 @@ pub(super) async fn watch(
     let mut sink = Sink::stdout(globals, client, &args.format).or_template(KEY_AND_VALUE);
     let (mut interrupt, mut left) =
         (Interrupt::listen_with_stdout()?, args.number.unwrap_or(u64::MAX));
-    let mut result = Ok(());
-    while left > 0
-        && result.is_ok()
-        && let Some(change) = interrupt.race(watch.next()).await
-    {
+    let result = loop {
+        if left == 0 {
+            break Ok(());
+        }
+        let Some(change) = interrupt.race(watch.next()).await else { break Ok(()) };
         match change {
             Ok(Change::Record(record)) => {
                 sink.print(consumed(record)).await?;
@@ -207,9 +207,10 @@ pub(super) async fn watch(
             Ok(Change::Reset) => {
                 warn(globals.color(), "some changes were missed, so all current values follow")
             }
-            other => result = other.map(drop),
+            Ok(_) => {}
+            Err(err) => break Err(err),
         }
-    }
+    };
     if let Some(token) = watch.token() {
         eprintln!("to continue from here: --resume {token}");
     }
