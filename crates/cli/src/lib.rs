@@ -32,7 +32,7 @@
 //! - A command returns an exit code or a [`Failure`], which [`main`] prints. A command on several
 //!   items continues after an item fails, and exits with 3 if only some succeeded.
 //! - Text from users and clients has its control characters escaped, so that it cannot forge a row
-//!   or an error line. Record contents are printed unchanged.
+//!   or an error line. `consume` and `tail` don't escape record contents.
 //! - No option takes a secret, and no message quotes one.
 //! - Without a terminal, a command that needs confirmation fails unless `-y` is set.
 
@@ -96,7 +96,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Dev(command) => command.run(),
         Command::Demo(args) => demo::run_command(globals, args),
         Command::Bench(command) => bench::run(globals, command),
-        Command::Topic(TopicSubcommand::Admin(command)) => block_on(topic::run(globals, command)),
+        Command::Topic(TopicSubcommand::Admin(command)) => topic::run(globals, command),
         Command::Apply(args) => apply::apply(globals, &args),
         Command::Diff(args) => apply::diff(globals, &args),
         Command::Produce(args) | Command::Topic(TopicSubcommand::Produce(args)) => {
@@ -106,14 +106,14 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
             block_on(consume::run(globals, &args))
         }
         Command::Tail(args) => block_on(tail::run(globals, &args)),
-        Command::Queue(command) => block_on(queue::run(globals, command)),
+        Command::Queue(command) => queue::run(globals, command),
         Command::Key(command) => block_on(key::run(globals, command)),
         Command::Schema(command) => block_on(schema::run(globals, command)),
         Command::Why(args) => block_on(why::run(globals, &args)),
         Command::Transaction(command) => block_on(transaction::run(globals, command)),
-        Command::Group(command) => block_on(group::run(globals, command)),
-        Command::Cluster(command) => block_on(cluster::run(globals, command)),
-        Command::Partition(command) => block_on(partition::run(globals, command)),
+        Command::Group(command) => group::run(globals, command),
+        Command::Cluster(command) => cluster::run(globals, command),
+        Command::Partition(command) => partition::run(globals, command),
         Command::Security(command) => security::run(globals, command),
         Command::User(command) => block_on(user::run(globals, command)),
         Command::Token(command) => block_on(token::run(globals, command)),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use futures_util::FutureExt;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tidelog_broker::config::{ConfigError, LogFormat};
 use tidelog_broker::{Broker, Environment, LogFilter, Settings, StartError, logging};
@@ -89,7 +90,7 @@ pub(crate) fn run(globals: &Globals, args: &ServerArgs) -> Result<ExitCode, Fail
     }
     raise_open_file_limit();
     let runtime = runtime::server(args.worker_threads)?;
-    let ended = runtime.block_on(serve(config, filter, args.stop_timeout));
+    let ended = runtime.block_on(serve(config, filter, args.stop_timeout).boxed_local());
     // Let pending disk writes finish, but don't wait for a DNS lookup that may hang forever.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     ended

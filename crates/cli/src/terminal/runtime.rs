@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::thread;
 
+use futures_util::future::{FutureExt, LocalBoxFuture};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::terminal::Failure;
@@ -12,7 +13,16 @@ use crate::terminal::Failure;
 const SMALL_MACHINE_CORES: usize = 4;
 
 /// Runs a client command on the calling thread, with one worker thread for background tasks.
+///
+/// The command is boxed because Tokio polls it from several generic functions. Each of them would
+/// get its own copy of the command, and of every future that the command awaits. Inlining puts the
+/// one copy in the caller's codegen unit, so that the commands are spread over the units.
+#[inline]
 pub(crate) fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    run(command.boxed_local())
+}
+
+fn run<T>(command: LocalBoxFuture<'_, Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = build(1)?;
     let result = runtime.block_on(command);
     // Dropping the runtime would wait for blocking tasks, and a stdin read can block forever.

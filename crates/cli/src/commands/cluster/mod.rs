@@ -19,7 +19,7 @@ pub(crate) use brokers::fetch as brokers;
 pub(crate) use health::fetch as health;
 pub(crate) use info::fetch as info;
 
-use crate::terminal::{Failure, Globals};
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Inspect the cluster and manage its brokers.
 #[derive(Debug, Subcommand)]
@@ -48,16 +48,16 @@ pub(crate) enum ClusterCommand {
 }
 
 /// Runs a `cluster` subcommand.
-pub(crate) async fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode, Failure> {
+pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode, Failure> {
     match command {
-        ClusterCommand::Info => info::run(globals).await,
-        ClusterCommand::Health(args) => health::run(globals, &args).await,
-        ClusterCommand::CanStop(args) => can_stop::run(globals, &args).await,
-        ClusterCommand::Brokers => brokers::run(globals).await,
-        ClusterCommand::Drain(args) => drain::run(globals, &args).await,
-        ClusterCommand::Remove(args) => remove::run(globals, &args).await,
-        ClusterCommand::Rebalance(args) => rebalance::run(globals, &args).await,
-        ClusterCommand::FinalizeUpgrade(args) => finalize_upgrade::run(globals, &args).await,
-        ClusterCommand::LogLevel(args) => log_level::run(globals, &args).await,
+        ClusterCommand::Info => block_on(info::run(globals)),
+        ClusterCommand::Health(args) => block_on(health::run(globals, &args)),
+        ClusterCommand::CanStop(args) => block_on(can_stop::run(globals, &args)),
+        ClusterCommand::Brokers => block_on(brokers::run(globals)),
+        ClusterCommand::Drain(args) => block_on(drain::run(globals, &args)),
+        ClusterCommand::Remove(args) => block_on(remove::run(globals, &args)),
+        ClusterCommand::Rebalance(args) => block_on(rebalance::run(globals, &args)),
+        ClusterCommand::FinalizeUpgrade(args) => block_on(finalize_upgrade::run(globals, &args)),
+        ClusterCommand::LogLevel(args) => block_on(log_level::run(globals, &args)),
     }
 }

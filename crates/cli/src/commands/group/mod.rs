@@ -20,7 +20,7 @@ pub(crate) use view::GroupView;
 use lag::Lag;
 use tidelog_client::admin::GroupDescription;
 
-use crate::terminal::{Failure, Globals};
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Returns a group's description, its lag per partition, and the errors from fetching that lag.
 pub(crate) fn views(info: GroupDescription) -> (GroupView, Vec<PartitionLag>, Vec<Failure>) {
@@ -30,12 +30,12 @@ pub(crate) fn views(info: GroupDescription) -> (GroupView, Vec<PartitionLag>, Ve
 }
 
 /// Runs a `group` subcommand.
-pub(crate) async fn run(globals: &Globals, command: GroupCommand) -> Result<ExitCode, Failure> {
+pub(crate) fn run(globals: &Globals, command: GroupCommand) -> Result<ExitCode, Failure> {
     match command {
-        GroupCommand::List => list::run(globals).await,
-        GroupCommand::Describe(args) => describe::run(globals, &args).await,
-        GroupCommand::Seek(args) => seek::run(globals, &args).await,
-        GroupCommand::Delete(args) => delete::run(globals, &args).await,
-        GroupCommand::DeleteOffsets(args) => delete_offsets::run(globals, &args).await,
+        GroupCommand::List => block_on(list::run(globals)),
+        GroupCommand::Describe(args) => block_on(describe::run(globals, &args)),
+        GroupCommand::Seek(args) => block_on(seek::run(globals, &args)),
+        GroupCommand::Delete(args) => block_on(delete::run(globals, &args)),
+        GroupCommand::DeleteOffsets(args) => block_on(delete_offsets::run(globals, &args)),
     }
 }

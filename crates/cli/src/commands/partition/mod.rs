@@ -13,16 +13,16 @@ use std::process::ExitCode;
 pub(crate) use args::{PartitionCommand, topic_partition};
 pub(crate) use raft::describe_all as rafts;
 
-use crate::terminal::{Failure, Globals};
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Runs a `partition` subcommand.
-pub(crate) async fn run(globals: &Globals, command: PartitionCommand) -> Result<ExitCode, Failure> {
+pub(crate) fn run(globals: &Globals, command: PartitionCommand) -> Result<ExitCode, Failure> {
     match command {
-        PartitionCommand::List(args) => list::run(globals, &args).await,
-        PartitionCommand::TransferLeader(args) => transfer::run(globals, &args).await,
-        PartitionCommand::Move(args) => moves::run(globals, &args).await,
-        PartitionCommand::Raft(args) => raft::run(globals, &args).await,
-        PartitionCommand::Scrub(args) => scrub::run(globals, &args).await,
-        PartitionCommand::UnsafeRecover(args) => recover::run(globals, &args).await,
+        PartitionCommand::List(args) => block_on(list::run(globals, &args)),
+        PartitionCommand::TransferLeader(args) => block_on(transfer::run(globals, &args)),
+        PartitionCommand::Move(args) => block_on(moves::run(globals, &args)),
+        PartitionCommand::Raft(args) => block_on(raft::run(globals, &args)),
+        PartitionCommand::Scrub(args) => block_on(scrub::run(globals, &args)),
+        PartitionCommand::UnsafeRecover(args) => block_on(recover::run(globals, &args)),
     }
 }

@@ -13,7 +13,7 @@ use tidelog_client::Client;
 use tidelog_client::queue::Queue;
 
 use crate::connection::connect;
-use crate::terminal::{Failure, Globals};
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Manage queues, and send and receive their records.
 #[derive(Debug, Subcommand)]
@@ -58,18 +58,20 @@ impl Target {
 }
 
 /// Runs a `queue` subcommand.
-pub(crate) async fn run(globals: &Globals, command: QueueCommand) -> Result<ExitCode, Failure> {
-    let client = connect(globals).await?;
-    match command {
-        QueueCommand::Create(args) => create::run(globals, &client, args).await,
-        QueueCommand::List => show::list(globals, &client).await,
-        QueueCommand::Describe(target) => show::describe(globals, &target.open(&client)).await,
-        QueueCommand::Send(args) => send::run(globals, &client, args).await,
-        QueueCommand::Receive(args) => receive::run(globals, &client, args).await,
-        QueueCommand::Purge(target) => change::purge(globals, &target.open(&client)).await,
-        QueueCommand::Seek(args) => change::seek(globals, &client, args).await,
-        QueueCommand::Redrive(target) => change::redrive(globals, &target.open(&client)).await,
-        QueueCommand::Delete(target) => change::delete(globals, &client, &target).await,
-    }?;
-    Ok(ExitCode::SUCCESS)
+pub(crate) fn run(globals: &Globals, command: QueueCommand) -> Result<ExitCode, Failure> {
+    block_on(async {
+        let client = connect(globals).await?;
+        match command {
+            QueueCommand::Create(args) => create::run(globals, &client, args).await,
+            QueueCommand::List => show::list(globals, &client).await,
+            QueueCommand::Describe(target) => show::describe(globals, &target.open(&client)).await,
+            QueueCommand::Send(args) => send::run(globals, &client, args).await,
+            QueueCommand::Receive(args) => receive::run(globals, &client, args).await,
+            QueueCommand::Purge(target) => change::purge(globals, &target.open(&client)).await,
+            QueueCommand::Seek(args) => change::seek(globals, &client, args).await,
+            QueueCommand::Redrive(target) => change::redrive(globals, &target.open(&client)).await,
+            QueueCommand::Delete(target) => change::delete(globals, &client, &target).await,
+        }?;
+        Ok(ExitCode::SUCCESS)
+    })
 }

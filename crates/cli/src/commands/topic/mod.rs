@@ -25,21 +25,23 @@ pub(crate) use planned_move::{MOVES, Move};
 pub(crate) use view::{PartitionView, TopicView};
 
 use crate::commands::backup;
-use crate::terminal::{Failure, Globals};
+use crate::terminal::{Failure, Globals, block_on};
 
 /// Runs a `topic` subcommand.
-pub(crate) async fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, Failure> {
+pub(crate) fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, Failure> {
     match command {
-        TopicCommand::Create(args) => create::run(globals, &args).await,
-        TopicCommand::List => list::run(globals).await,
-        TopicCommand::Describe(args) => describe::run(globals, &args).await,
-        TopicCommand::Delete(args) => delete::run(globals, &args).await,
-        TopicCommand::AddPartitions(args) => add_partitions::run(globals, &args).await,
-        TopicCommand::SetReplicationFactor(args) => replication_factor::run(globals, &args).await,
-        TopicCommand::Trim(args) => trim::run(globals, &args).await,
-        TopicCommand::Config(args) => config::run(globals, &args).await,
-        TopicCommand::Defaults(args) => defaults::run(globals, &args).await,
-        TopicCommand::Export(args) => backup::export(globals, &args).await,
-        TopicCommand::Import(args) => backup::import(globals, &args).await,
+        TopicCommand::Create(args) => block_on(create::run(globals, &args)),
+        TopicCommand::List => block_on(list::run(globals)),
+        TopicCommand::Describe(args) => block_on(describe::run(globals, &args)),
+        TopicCommand::Delete(args) => block_on(delete::run(globals, &args)),
+        TopicCommand::AddPartitions(args) => block_on(add_partitions::run(globals, &args)),
+        TopicCommand::SetReplicationFactor(args) => {
+            block_on(replication_factor::run(globals, &args))
+        }
+        TopicCommand::Trim(args) => block_on(trim::run(globals, &args)),
+        TopicCommand::Config(args) => block_on(config::run(globals, &args)),
+        TopicCommand::Defaults(args) => block_on(defaults::run(globals, &args)),
+        TopicCommand::Export(args) => block_on(backup::export(globals, &args)),
+        TopicCommand::Import(args) => block_on(backup::import(globals, &args)),
     }
 }

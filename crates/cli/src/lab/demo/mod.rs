@@ -19,6 +19,8 @@ mod verifier;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use futures_util::FutureExt;
+
 pub use error::Error;
 pub use load::{Load, LoadSetup, connect, connect_with_tls};
 pub use read_back::{ledger_of, read_all, reduce};
@@ -88,12 +90,12 @@ pub fn run(globals: &crate::args::Globals, args: Args) -> Result<ExitCode, Failu
 pub(crate) fn run_command(globals: &Globals, args: Args) -> Result<ExitCode, Failure> {
     let runtime = runtime::server(None)?;
     if let Some(dir) = &args.read_back {
-        return runtime.block_on(run_read_back(globals, &args, dir));
+        return runtime.block_on(run_read_back(globals, &args, dir).boxed_local());
     }
     args.check(globals)?;
     match args.existing {
-        true => runtime.block_on(existing::run(globals, &args)),
-        false => runtime.block_on(run_local(globals, &args)),
+        true => runtime.block_on(existing::run(globals, &args).boxed_local()),
+        false => runtime.block_on(run_local(globals, &args).boxed_local()),
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use rustix::process::setpriority_process;
 use tidelog_client::{Client, PartitionId, Position};
 use tidelog_types::RaftGroupId;
@@ -169,13 +170,14 @@ impl Pressure {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime =
             runtime.map_err(|err| Failure::because("cannot start an async runtime", &err))?;
-        runtime.block_on(async {
+        let load = async {
             tokio::select! {
                 biased;
                 _ = stopped => Ok(()),
                 ended = self.run_load() => ended,
             }
-        })
+        };
+        runtime.block_on(load.boxed_local())
     }
 
     async fn run_load(&self) -> Result<(), Failure> {
