@@ -122,7 +122,7 @@ impl Journal {
             };
             let damage = file::scan(&*self.disk, &path, bytes, |_, _| {});
             let describe = |position| format!("{} is corrupt at byte {position}", path.display());
-            damage.map_err(io::Error::other)?.map(describe)
+            damage.map_err(io::Error::other)?.position.map(describe)
         };
         if damage.is_some() {
             self.drain()?;

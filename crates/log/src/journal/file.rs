@@ -1,10 +1,11 @@
 //! Writing and reading one journal file.
 
+use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tidelog_types::canary;
+use tidelog_types::{RaftGroupId, canary};
 
 use super::frame::{self, BLOCK_BYTES, Destination, FORMAT, Frame, FrameError};
 use crate::disk::{self, Disk, File, Open};
@@ -74,47 +75,85 @@ impl Writer {
     }
 }
 
-/// Passes each write in the valid frames of a journal file to `visit`, in order. Reads at most
-/// `bytes_max` bytes.
-///
-/// Returns the position of the first block that is unreadable, or is neither zeros nor part of a
-/// valid frame. Zeros before a valid frame count too, because frames are written without gaps.
+/// The parts of a journal file that are unreadable, or are neither zeros nor a valid frame. Zeros
+/// before a frame count too, because frames are written without gaps.
+#[derive(Debug, Default)]
+pub(super) struct Damage {
+    /// Where the first such part starts, if there is one.
+    pub(super) position: Option<u64>,
+    /// The Raft groups in the manifests of the damaged frames.
+    listed: BTreeSet<RaftGroupId>,
+    /// Whether a damaged part has no intact manifest, and so may have held any Raft group.
+    is_unlisted: bool,
+}
+
+impl Damage {
+    /// Whether a write of `group` may have been in a damaged part.
+    pub(super) fn affects(&self, group: RaftGroupId) -> bool {
+        self.is_unlisted || self.listed.contains(&group)
+    }
+
+    fn add_listed(&mut self, position: u64, groups: Vec<RaftGroupId>) {
+        self.position.get_or_insert(position);
+        self.listed.extend(groups);
+    }
+
+    fn add_unlisted(&mut self, position: u64) {
+        self.position.get_or_insert(position);
+        self.is_unlisted = true;
+    }
+}
+
+/// Passes each write in the valid frames of a journal file to `visit`, in order, and returns the
+/// file's damage. Reads at most `bytes_max` bytes.
 pub(super) fn scan(
     disk: &dyn Disk,
     path: &Path,
     bytes_max: u64,
     mut visit: impl FnMut(Destination, &[u8]),
-) -> Result<Option<u64>, OpenError> {
+) -> Result<Damage, OpenError> {
     let file = disk::open_to_read(disk, path).map_err(OpenError::io("open", path))?;
     let end = file.len().map_err(OpenError::io("open", path))?.min(bytes_max);
-    let (mut position, mut valid_end, mut damage) = (0, 0, None);
+    let (mut position, mut frames_end, mut damage) = (0, 0, Damage::default());
     let mut buffer = Vec::new();
     while position < end {
-        let read = read_frame(&*file, position, &mut buffer);
-        let decoded = match read {
-            Ok(Block::Zeros) => None,
-            Ok(Block::Frame) => Some(frame::decode(&buffer)),
-            Err(err) if !disk::is_unreadable(&err) => return Err(OpenError::io("read", path)(err)),
-            Ok(Block::Other) | Err(_) => Some(Err(FrameError::Invalid)),
-        };
-        match decoded {
-            Some(Ok(writes)) => {
-                damage = damage.or((valid_end < position).then_some(valid_end));
-                writes.into_iter().for_each(|(to, data)| visit(to, data));
-                valid_end = position + buffer.len().next_multiple_of(BLOCK_BYTES) as u64;
-                position = valid_end;
+        let decoded = match read_frame(&*file, position, &mut buffer) {
+            Ok(Block::Zeros) => {
+                position += BLOCK_BYTES as u64;
                 continue;
+            }
+            Ok(Block::Frame) => frame::decode(&buffer),
+            Err(err) if !disk::is_unreadable(&err) => return Err(OpenError::io("read", path)(err)),
+            Ok(Block::Other) | Err(_) => Err(FrameError::Invalid),
+        };
+        if frames_end < position {
+            damage.add_unlisted(frames_end);
+        }
+        let bytes = match decoded {
+            Ok(writes) => {
+                writes.into_iter().for_each(|(to, data)| visit(to, data));
+                buffer.len()
             }
             // Trust only the first frame's version. After a damaged frame, we may be looking at a
             // record's value, which a client can make look like a frame.
-            Some(Err(FrameError::NewerFormat(format))) if position == 0 => {
+            Err(FrameError::NewerFormat(format)) if position == 0 => {
                 let path = path.to_owned();
                 return Err(OpenError::NewerFormat { path, format, supported: FORMAT });
             }
-            Some(Err(_)) => damage = damage.or(Some(position)),
-            None => {}
-        }
-        position += BLOCK_BYTES as u64;
+            Err(_) => match frame::manifest(&buffer, position) {
+                // For the same reason, a manifest must not make us skip what may be valid frames.
+                Some(manifest) if !damage.is_unlisted => {
+                    damage.add_listed(position, manifest.groups);
+                    manifest.bytes
+                }
+                _ => {
+                    damage.add_unlisted(position);
+                    BLOCK_BYTES
+                }
+            },
+        };
+        position += bytes.next_multiple_of(BLOCK_BYTES) as u64;
+        frames_end = position;
     }
     Ok(damage)
 }

@@ -10,7 +10,7 @@
 //!         16  position     8  where the frame starts in the file
 //!         24  bytes        4  the size of the frame, without the padding
 //!         28  zero         4
-//!         32  the writes
+//!         32  the manifest, then the writes
 //!
 //! write:   0  Raft group  20
 //!         20  bytes        4  the size of the data
@@ -18,6 +18,16 @@
 //!         32  generation   8  from the segment's header
 //!         40  position     8  where the data starts in the segment
 //!         48  the data: whole entries, exactly as they are in the segment
+//! ```
+//!
+//! The manifest lists the Raft groups of the frame's writes under a checksum of its own, so that
+//! recovery knows which logs an incomplete or corrupt frame affects. It has the form of a write to
+//! the metadata Raft group, which never uses the journal. Versions without manifests therefore skip
+//! it, and their frames have none.
+//!
+//! ```text
+//! manifest data:  Raft groups  20 each
+//!                 crc32c        4  of the frame's bytes from its position field up to here
 //! ```
 
 use tidelog_types::{LogIndex, RaftGroupId};
@@ -38,6 +48,17 @@ const BYTES_MAX: usize = 2 * BYTES_TARGET;
 
 const MAGIC: &[u8; 8] = b"tidejrnl";
 const HEADER_BYTES: usize = 32;
+const WRITE_HEADER_BYTES: usize = 48;
+const GROUP_BYTES: usize = 20;
+const CRC_BYTES: usize = 4;
+
+/// The destination that marks a write as the manifest.
+const MANIFEST: Destination = Destination {
+    group: RaftGroupId::METADATA,
+    first_index: LogIndex::ZERO,
+    generation: 0,
+    position: 0,
+};
 
 /// A position in a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,17 +71,18 @@ pub(crate) struct Destination {
 }
 
 /// A frame that is being filled.
-pub(crate) struct Frame(Vec<u8>);
+pub(crate) struct Frame {
+    writes: Vec<u8>,
+    groups: Vec<RaftGroupId>,
+}
 
 impl Frame {
     pub(super) fn new() -> Self {
-        let mut bytes = Vec::with_capacity(16 * BLOCK_BYTES);
-        bytes.resize(HEADER_BYTES, 0);
-        Self(bytes)
+        Self { writes: Vec::with_capacity(16 * BLOCK_BYTES), groups: Vec::new() }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.0.len() >= BYTES_TARGET
+        self.writes.len() >= BYTES_TARGET
     }
 
     /// Adds a write of `bytes` bytes, which consists of `slices`.
@@ -70,29 +92,43 @@ impl Frame {
         bytes: u64,
         slices: impl Iterator<Item = &'a [u8]>,
     ) {
-        self.0.extend_from_slice(&to.group.to_bytes());
-        self.0.extend_from_slice(&(bytes as u32).to_be_bytes());
-        for number in [to.first_index.0, to.generation, to.position] {
-            self.0.extend_from_slice(&number.to_be_bytes());
-        }
-        let start = self.0.len();
-        slices.for_each(|slice| self.0.extend_from_slice(slice));
-        assert_eq!((self.0.len() - start) as u64, bytes, "a write has the size that it states");
-        assert!(self.0.len() <= BYTES_MAX, "only small writes are journaled");
+        assert!(!to.group.topic.is_internal(), "only partitions use the journal");
+        self.groups.push(to.group);
+        put_write_header(&mut self.writes, to, bytes as usize);
+        let start = self.writes.len();
+        slices.for_each(|slice| self.writes.extend_from_slice(slice));
+        assert_eq!((self.writes.len() - start) as u64, bytes, "a write has the size that it states");
     }
 
     /// Returns the bytes to write at `position`, including the padding.
     pub(super) fn finish(self, position: u64) -> Vec<u8> {
-        let Self(mut frame) = self;
-        let bytes = frame.len();
+        let manifest_bytes = self.groups.len() * GROUP_BYTES + CRC_BYTES;
+        let bytes = HEADER_BYTES + WRITE_HEADER_BYTES + manifest_bytes + self.writes.len();
+        assert!(bytes <= BYTES_MAX, "only small writes are journaled");
+        let padded = bytes.next_multiple_of(BLOCK_BYTES);
+        let mut frame = Vec::with_capacity(padded);
+        frame.resize(HEADER_BYTES, 0);
         frame[..8].copy_from_slice(MAGIC);
         frame[8..12].copy_from_slice(&FORMAT.to_be_bytes());
         frame[16..24].copy_from_slice(&position.to_be_bytes());
         frame[24..28].copy_from_slice(&(bytes as u32).to_be_bytes());
+        put_write_header(&mut frame, MANIFEST, manifest_bytes);
+        frame.extend(self.groups.iter().flat_map(|group| group.to_bytes()));
+        let manifest_crc = crc32c::crc32c(&frame[16..]);
+        frame.extend_from_slice(&manifest_crc.to_be_bytes());
+        frame.extend_from_slice(&self.writes);
         let crc = checksum(&frame);
         frame[12..16].copy_from_slice(&crc.to_be_bytes());
-        frame.resize(bytes.next_multiple_of(BLOCK_BYTES), 0);
+        frame.resize(padded, 0);
         frame
+    }
+}
+
+fn put_write_header(out: &mut Vec<u8>, to: Destination, bytes: usize) {
+    out.extend_from_slice(&to.group.to_bytes());
+    out.extend_from_slice(&(bytes as u32).to_be_bytes());
+    for number in [to.first_index.0, to.generation, to.position] {
+        out.extend_from_slice(&number.to_be_bytes());
     }
 }
 
@@ -127,14 +163,39 @@ pub(super) fn decode(frame: &[u8]) -> Result<Vec<(Destination, &[u8])>, FrameErr
     }
     let mut writes = Vec::new();
     while !rest.is_empty() {
-        let mut reader = Reader::new(rest);
-        let (group, bytes) = (RaftGroupId::from_bytes(reader.array()), reader.u32() as usize);
-        let (first_index, generation) = (LogIndex(reader.u64()), reader.u64());
-        let to = Destination { group, first_index, generation, position: reader.u64() };
-        let split = reader.rest().split_at_checked(bytes).filter(|_| !reader.overrun());
-        let (data, later) = split.ok_or(FrameError::Invalid)?;
-        writes.push((to, data));
-        rest = later;
+        writes.push(take_write(&mut rest).ok_or(FrameError::Invalid)?);
     }
+    writes.retain(|(to, _)| *to != MANIFEST);
     Ok(writes)
+}
+
+/// What the manifest of a frame says about it.
+pub(super) struct Manifest {
+    /// The size of the frame, without the padding.
+    pub(super) bytes: usize,
+    pub(super) groups: Vec<RaftGroupId>,
+}
+
+/// Reads the manifest of the frame at `position`, of which `start` holds the first bytes. The rest
+/// of the frame may be missing or corrupt. Returns `None` unless the manifest is intact.
+pub(super) fn manifest(start: &[u8], position: u64) -> Option<Manifest> {
+    let bytes = claimed_bytes(start, position)?;
+    let mut rest = start.get(HEADER_BYTES..)?;
+    let (_, data) = take_write(&mut rest).filter(|(to, _)| *to == MANIFEST)?;
+    let (groups, crc) = data.split_last_chunk::<CRC_BYTES>()?;
+    let covered = &start[16..HEADER_BYTES + WRITE_HEADER_BYTES + groups.len()];
+    let groups = groups.as_chunks::<GROUP_BYTES>().0.iter().copied().map(RaftGroupId::from_bytes);
+    let is_intact = crc32c::crc32c(covered) == u32::from_be_bytes(*crc);
+    is_intact.then(|| Manifest { bytes, groups: groups.collect() })
+}
+
+/// Splits the first write off `rest`.
+fn take_write<'a>(rest: &mut &'a [u8]) -> Option<(Destination, &'a [u8])> {
+    let mut reader = Reader::new(rest);
+    let (group, bytes) = (RaftGroupId::from_bytes(reader.array()), reader.u32() as usize);
+    let (first_index, generation) = (LogIndex(reader.u64()), reader.u64());
+    let to = Destination { group, first_index, generation, position: reader.u64() };
+    let (data, later) = reader.rest().split_at_checked(bytes).filter(|_| !reader.overrun())?;
+    *rest = later;
+    Some((to, data))
 }

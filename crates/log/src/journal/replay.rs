@@ -52,16 +52,18 @@ pub(super) fn replay(
     groups: &BTreeSet<RaftGroupId>,
 ) -> Result<(), OpenError> {
     let mut segments = Segments { disk, data, files: BTreeMap::new(), failed: BTreeMap::new() };
-    let mut is_damaged = false;
+    let mut affected = BTreeSet::new();
     for path in paths {
         let write = |to: Destination, bytes: &[u8]| {
             if groups.contains(&to.group) {
                 segments.write(to, bytes);
             }
         };
-        if let Some(position) = file::scan(disk, path, u64::MAX, write)? {
-            warn!(path = %path.display(), position, "skipped an incomplete or corrupt write in the journal");
-            is_damaged = true;
+        let damage = file::scan(disk, path, u64::MAX, write)?;
+        if let Some(position) = damage.position {
+            affected.extend(groups.iter().filter(|group| damage.affects(**group)));
+            let partitions = affected.len();
+            warn!(path = %path.display(), position, partitions, "skipped an incomplete or corrupt write in the journal");
         }
     }
     for (group, err) in segments.sync() {
@@ -70,14 +72,12 @@ pub(super) fn replay(
         let marked = write_behind_marker(disk, &dir);
         marked.map_err(OpenError::io("mark the log as possibly incomplete in", dir))?;
     }
-    if is_damaged {
-        // An interrupted write looks like an acknowledged one that was corrupted later, and we
-        // cannot tell which logs it belonged to. So every log must be compared with its replicas.
-        for dir in groups.iter().map(|group| directory(data, *group)) {
-            let mark = |exists| if exists { write_torn_marker(disk, &dir) } else { Ok(()) };
-            let marked = disk.exists(&dir).and_then(mark);
-            marked.map_err(OpenError::io("record that a write was discarded in", &dir))?;
-        }
+    // An interrupted write looks like an acknowledged one that was corrupted later. So each log
+    // that it may have belonged to must be compared with its replicas.
+    for dir in affected.into_iter().map(|group| directory(data, group)) {
+        let mark = |exists| if exists { write_torn_marker(disk, &dir) } else { Ok(()) };
+        let marked = disk.exists(&dir).and_then(mark);
+        marked.map_err(OpenError::io("record that a write was discarded in", &dir))?;
     }
     Ok(())
 }

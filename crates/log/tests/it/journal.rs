@@ -36,8 +36,12 @@ impl Fixture {
 
     /// Appends one entry to every log, flushes them, and returns the number of fsyncs.
     fn round_of(&self, value_bytes: usize) -> u64 {
+        self.round_among(&self.logs, value_bytes)
+    }
+
+    fn round_among(&self, logs: &[Arc<Log>], value_bytes: usize) -> u64 {
         let before = self.node.env.votes.stats().syncs();
-        for log in &self.logs {
+        for log in logs {
             let entry = next_records(&log.log_tail(), 1, 1, value_bytes);
             drop(log.append(vec![entry], self.completions.done()));
         }
@@ -344,6 +348,69 @@ fn no_flipped_bit_loses_an_entry_unnoticed() {
         noticed += u32::from(is_marked);
     }
     assert!(noticed > 100, "only {noticed} bytes were in frames");
+}
+
+/// The logs that must compare their end with their replicas after a restart on `disk`.
+fn marked_logs(disk: &SimDisk) -> Vec<u32> {
+    let node = Node::start(disk);
+    (0..LOGS).filter(|number| Log::has_torn_marker(&node.env, id(*number)).unwrap()).collect()
+}
+
+/// Writes one frame for all logs, and then one of several blocks for logs 1 and 2. Returns the
+/// disk after a power loss, the journal's path, and the size of the second frame.
+fn frames_of_different_logs() -> (SimDisk, PathBuf, u64) {
+    let it = Fixture::new();
+    it.round();
+    it.round_among(&it.logs[1..3], 5_000);
+    let path = it.files().remove(0);
+    it.disk.crash(CrashPlan::LoseAll);
+    let bytes = disk::read_all(&it.disk, &path).unwrap();
+    let size = u32::from_be_bytes(bytes[FRAME_BYTES as usize + 24..][..4].try_into().unwrap());
+    (it.disk, path, u64::from(size))
+}
+
+/// The size of a frame's header and a manifest of two logs.
+const LISTED_BYTES: u64 = 32 + 48 + 2 * 20 + 4;
+
+#[test]
+fn a_torn_frame_marks_only_its_own_logs() {
+    let (disk, path, size) = frames_of_different_logs();
+    let whole = disk::read_all(&disk, &path).unwrap();
+    for kept in [LISTED_BYTES, 512, FRAME_BYTES, size - 8] {
+        for length in [(FRAME_BYTES + kept) as usize, whole.len()] {
+            let (disk, mut torn) = (SimDisk::of(disk.image()), whole.clone());
+            torn.truncate((FRAME_BYTES + kept) as usize);
+            torn.resize(length, 0);
+            disk::replace(&disk, &path, &torn).unwrap();
+            assert_eq!(marked_logs(&disk), [1, 2], "{kept} bytes, in a file of {length}");
+        }
+    }
+}
+
+#[test]
+fn a_corrupt_frame_marks_all_logs_unless_its_manifest_is_intact() {
+    let (disk, path, size) = frames_of_different_logs();
+    for byte in (0..LISTED_BYTES).chain((LISTED_BYTES..size).step_by(97)) {
+        let disk = SimDisk::of(disk.image());
+        disk.flip(&path, (FRAME_BYTES + byte) * 8 + byte % 8).unwrap();
+        // The manifest does not depend on the frame's format and checksum.
+        let is_listed = (8..16).contains(&byte) || byte >= LISTED_BYTES;
+        let expected = if is_listed { vec![1, 2] } else { Vec::from_iter(0..LOGS) };
+        assert_eq!(marked_logs(&disk), expected, "byte {byte}");
+    }
+}
+
+#[test]
+fn an_intact_manifest_does_not_hide_other_damage() {
+    let (disk, path, size) = frames_of_different_logs();
+    disk.flip(&path, (FRAME_BYTES + size - 8) * 8).unwrap();
+    let next_frame = (FRAME_BYTES + size).next_multiple_of(FRAME_BYTES);
+    for (position, bytes) in [(0, [0; FRAME_BYTES as usize]), (next_frame, [7; FRAME_BYTES as usize])] {
+        let disk = SimDisk::of(disk.image());
+        let file = disk.open(&path, Open::Write).unwrap();
+        file.write_at(&[IoSlice::new(&bytes)], position).unwrap();
+        assert_eq!(marked_logs(&disk), Vec::from_iter(0..LOGS), "at {position}");
+    }
 }
 
 #[test]
