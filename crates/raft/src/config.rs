@@ -33,13 +33,13 @@ impl RaftTypeConfig for TypeConfig {
     // epoch. openraft's default allows several.
     type LeaderId = leader_id_std::LeaderId<u64, NodeId>;
     type Vote = impls::Vote<Self::LeaderId>;
+    type Membership = Members;
+    type MembershipEdit = impls::ChangeMembers<NodeId, ()>;
     type Payload = Payload;
     type Entry = Entry;
     type Responder<T: OptionalSend + 'static> = impls::ProgressResponder<Self, T>;
-    // Every Raft group has a ring buffer of 4,096 commands, each as large as the largest kind.
-    // openraft's default would store a whole entry in each.
-    type Batch<T: OptionalSend + 'static> = Vec<T>;
-    type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
+    type Batch<T: OptionalSend + 'static> = impls::InlineBatch<T>;
+    type AsyncRuntime = impls::TokioRuntime;
     type ErrorSource = impls::BoxedErrorSource;
 }
 
@@ -48,11 +48,10 @@ pub(crate) type LeaderId = openraft::type_config::alias::CommittedLeaderIdOf<Typ
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
-/// A snapshot's data. It is boxed to keep openraft's commands small.
-pub(crate) type SnapshotData = Box<log::Checkpoint>;
+pub(crate) type SnapshotData = log::Checkpoint;
 pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 pub(crate) type Members = Membership<NodeId, ()>;
-pub(crate) type Payload = EntryPayload<Proposal, NodeId, ()>;
+pub(crate) type Payload = EntryPayload<Proposal, Members>;
 
 /// The application data in a log entry.
 #[derive(Clone, Debug)]
@@ -243,10 +242,12 @@ pub(crate) fn raft_settings(
         // Replicate while the leader's own fsync is still in progress (Raft thesis, section
         // 10.2.1).
         broadcast_submitted_on_append: Some(true),
-        // A restarted leader must win a new election. It may have replicated entries that it had
-        // not synced, and in its old term it could write different entries at the same positions.
+        // By default, a restarted leader campaigns at once, even with elections turned off. It must
+        // not, because it may have discarded acked entries (see `catch_up_barrier`).
         enable_leader_restore: Some(canary!(LeaderRestored)),
         enable_elect: elects,
+        // The leader sends heartbeats from a timer of our own (see `replica::heartbeat`).
+        enable_tick: false,
         // Pre-vote keeps a node that rejoins after a network partition from deposing the leader
         // (Raft thesis, section 9.6).
         enable_pre_vote: Some(true),

@@ -64,8 +64,8 @@
 //!   stops serving after 2 s. A new leader starts serving only after it has applied an entry of its
 //!   own term (paper 8), so the high watermark that consumers see never moves back (compare
 //!   KIP-207). See [`Leadership::ready`].
-//! - **Restarts.** A restarted leader never resumes its old term, because it may have replicated
-//!   entries that its own disk then lost.
+//! - **Restarts.** A restarted leader campaigns only once it is known to have kept every entry that
+//!   it acked.
 //!
 //! # Membership and snapshots
 //!

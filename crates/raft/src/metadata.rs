@@ -41,9 +41,8 @@ impl Metadata {
     /// last few seconds. The check sends no messages, so an idle Raft group stays idle.
     #[must_use]
     pub fn has_leader(&self) -> bool {
-        let (quiescence, leads) =
-            (&self.replica.quiescence, self.replica.leadership.borrow().ready);
-        leads || quiescence.timers_paused() || quiescence.has_leader()
+        let leads = self.replica.leadership.borrow().ready;
+        leads || self.replica.hears_leader() || self.replica.quiescence.has_leader()
     }
 
     /// Proposes a command and waits until this node has applied it. Leader only. Dropping the

@@ -19,7 +19,7 @@ pub enum Canary {
     VoteNotSaved,
     /// A Raft vote is saved before the log entries that were appended earlier are on disk.
     VoteOvertakesAppend,
-    /// A restarted leader resumes leading in its old term.
+    /// A restarted leader campaigns at once, even if it may have lost acked entries.
     LeaderRestored,
     /// An entry's records are accepted even though an earlier proposal of the same leader is
     /// missing from the log.

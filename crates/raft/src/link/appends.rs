@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::stream::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftResponse};
@@ -94,7 +94,7 @@ where
     /// request is outstanding.
     pub(super) async fn next(
         &mut self,
-    ) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+    ) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
         if self.failed {
             return None;
         }
@@ -103,7 +103,7 @@ where
         Some(result)
     }
 
-    async fn step(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
+    async fn step(&mut self) -> Result<Option<AppendResult<TypeConfig>>, RpcError> {
         if self.stream.is_none() {
             self.link.wait_until_alive().await?;
         }
@@ -251,15 +251,15 @@ where
     }
 }
 
-fn result(response: RaftResponse) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+fn result(response: RaftResponse) -> Result<AppendResult<TypeConfig>, RpcError> {
     match response.body {
         Some(ResponseBody::Append(success)) => Ok(Ok(success.last.map(wire::log_id_in))),
         Some(ResponseBody::Conflict(at)) => {
-            Ok(Err(StreamAppendError::Conflict(wire::log_id_in(at))))
+            Ok(Err(AppendError::Conflict { log_id: wire::log_id_in(at), hint: None }))
         }
         Some(ResponseBody::HigherVote(vote)) => {
             let vote = wire::vote_in(Some(vote)).map_err(unreachable)?;
-            Ok(Err(StreamAppendError::HigherVote(vote)))
+            Ok(Err(AppendError::HigherVote(vote)))
         }
         Some(ResponseBody::Unavailable(reason)) => Err(unreachable(reason)),
         other => Err(unreachable(format!("unexpected response {other:?}"))),

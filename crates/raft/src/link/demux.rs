@@ -11,7 +11,7 @@ use futures_util::TryFutureExt;
 use futures_util::stream::BoxStream;
 use openraft::EntryPayload;
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest};
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftRequest, RaftResponse};
@@ -276,7 +276,7 @@ impl Demux {
 
 async fn respond_to_appends(
     stream: u64,
-    mut results: BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>>,
+    mut results: BoxStream<'static, Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>>,
     responses: mpsc::UnboundedSender<RaftResponse>,
 ) {
     while let Some(result) = results.next().await {

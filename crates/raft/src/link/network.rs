@@ -13,7 +13,7 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, SnapshotResponse, AppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tidelog_proto::v1;
@@ -207,7 +207,7 @@ impl NetVote<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.request_vote(RequestBody::Vote(wire::vote_request_out(&rpc)), &option).await
+        self.request_vote(RequestBody::Vote(wire::vote_request_out(&rpc.into())), &option).await
     }
 
     async fn pre_vote(
@@ -216,7 +216,7 @@ impl NetVote<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let response =
-            self.request_vote(RequestBody::PreVote(wire::vote_request_out(&rpc)), &option).await;
+            self.request_vote(RequestBody::PreVote(wire::vote_request_out(&rpc.into())), &option).await;
         if !response.as_ref().is_ok_and(|response| response.vote_granted) {
             self.rejections.record(self.peer.node());
         }
@@ -299,7 +299,7 @@ impl NetStreamAppend<TypeConfig> for Link {
         option: RPCOption,
     ) -> BoxFuture<
         's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
+        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>,
     >
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use openraft::errors::Fatal;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteResponse,
 };
 use tidelog_log::{Checkpoint, Log};
 use tidelog_proto::v1::raft_service_server::RaftService;
@@ -24,6 +24,7 @@ use tracing::debug;
 use super::demux::Demux;
 use super::heartbeat_tracker::HeartbeatTracker;
 use super::peers::Peers;
+use super::wire::Candidacy;
 use super::{REQUESTS_PER_MESSAGE, read_log, wire};
 use crate::config::{TypeConfig, Vote};
 use crate::environment::executor::Executor;
@@ -48,12 +49,12 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     fn append(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>>;
+    ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>>;
     /// Handles a single append request without entries.
     fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> BoxFuture<'static, Result<StreamAppendResult<TypeConfig>, String>>;
+    ) -> BoxFuture<'static, Result<AppendResult<TypeConfig>, String>>;
     /// Checks whether this replica's disk has lost data. The leader reports that this replica acked
     /// the entry at `acked`, so the log should still have that entry. `vote` holds the leader's
     /// term and node id.
@@ -61,12 +62,12 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     /// Handles a vote request.
     fn vote(
         &self,
-        request: VoteRequest<TypeConfig>,
+        candidacy: Candidacy,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>>;
     /// Handles a pre-vote request.
     fn pre_vote(
         &self,
-        request: VoteRequest<TypeConfig>,
+        candidacy: Candidacy,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>>;
     /// Handles a leadership transfer request (`TimeoutNow` in the Raft thesis, section 3.10).
     fn transfer(

@@ -1,9 +1,7 @@
 //! Conversions between openraft's messages and their protobuf form.
 
 use openraft::EntryPayload;
-use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use smallvec::SmallVec;
 use tidelog_log::{self as log, Kind};
 use tidelog_proto::v1;
@@ -16,6 +14,37 @@ use crate::store::membership_codec;
 
 /// The value of the protobuf `kind` field for an entry whose record batches have been compacted.
 pub(super) const COMPACTED: u32 = 4;
+
+/// A candidate's request for a vote or a pre-vote.
+#[derive(Clone, Debug)]
+pub(crate) struct Candidacy {
+    /// The candidate's term and node id.
+    pub(crate) vote: Vote,
+    /// The candidate's last entry.
+    pub(crate) last: Option<LogPosition>,
+    /// Whether the voter should ignore its leader's lease, as in a leadership transfer or a
+    /// failover. openraft names the leader whose lease ends, but our protocol has only this flag.
+    pub(crate) overrides_lease: bool,
+}
+
+impl Candidacy {
+    /// Converts the request for openraft. `lease_holder` is the leader whose lease it overrides.
+    pub(crate) fn into_request(self, lease_holder: Option<Vote>) -> VoteRequest<TypeConfig> {
+        let mut request = VoteRequest::new(self.vote, self.last.map(log_id));
+        request.leadership_transfer_from = lease_holder;
+        request
+    }
+}
+
+impl From<VoteRequest<TypeConfig>> for Candidacy {
+    fn from(request: VoteRequest<TypeConfig>) -> Self {
+        Self {
+            vote: request.vote,
+            last: request.last_log_id.as_ref().map(position),
+            overrides_lease: request.leadership_transfer_from.is_some(),
+        }
+    }
+}
 
 /// A message that violates the protocol.
 #[derive(Debug, thiserror::Error)]
@@ -64,16 +93,10 @@ pub(crate) fn log_id_in(id: v1::RaftLogId) -> LogId {
 pub(crate) fn append_out(request: AppendEntriesRequest<TypeConfig>) -> (v1::AppendRequest, usize) {
     let entries: Vec<v1::RaftEntry> = request.entries.into_iter().map(entry_out).collect();
     let bytes = entries.iter().flat_map(|entry| &entry.parts).map(bytes::Bytes::len).sum();
-    // Omit the commit position if its term is later than this leader's term. That can happen if the
-    // leader is deposed after openraft checks its role but before openraft reads the commit
-    // position. The position then refers to the new leader's log, and the follower would wrongly
-    // commit the deposed leader's entries up to it.
-    let term = request.vote.leader_id.term;
-    let commit = request.leader_commit.filter(|commit| commit.leader_id.term <= term);
     let message = v1::AppendRequest {
         vote: Some(vote_out(&request.vote)),
         prev: request.prev_log_id.as_ref().map(log_id_out),
-        commit: commit.as_ref().map(log_id_out),
+        commit: request.leader_commit.as_ref().map(log_id_out),
         entries,
         acked: None,
     };
@@ -172,20 +195,20 @@ fn checked(part: &bytes::Bytes) -> Result<Info, Malformed> {
     Info::read(part).map_err(|_| Malformed("record batch"))
 }
 
-pub(crate) fn vote_request_out(request: &VoteRequest<TypeConfig>) -> v1::VoteRequest {
+pub(crate) fn vote_request_out(candidacy: &Candidacy) -> v1::VoteRequest {
     v1::VoteRequest {
-        vote: Some(vote_out(&request.vote)),
-        last: request.last_log_id.as_ref().map(log_id_out),
-        leadership_transfer: request.leadership_transfer,
+        vote: Some(vote_out(&candidacy.vote)),
+        last: candidacy.last.map(position_out),
+        leadership_transfer: candidacy.overrides_lease,
     }
 }
 
-pub(crate) fn vote_request_in(
-    request: v1::VoteRequest,
-) -> Result<VoteRequest<TypeConfig>, Malformed> {
-    let mut decoded = VoteRequest::new(vote_in(request.vote)?, request.last.map(log_id_in));
-    decoded.leadership_transfer = request.leadership_transfer;
-    Ok(decoded)
+pub(crate) fn vote_request_in(request: v1::VoteRequest) -> Result<Candidacy, Malformed> {
+    Ok(Candidacy {
+        vote: vote_in(request.vote)?,
+        last: request.last.map(position_in),
+        overrides_lease: request.leadership_transfer,
+    })
 }
 
 pub(crate) fn vote_reply_out(reply: VoteResponse<TypeConfig>) -> Body {
@@ -198,30 +221,10 @@ pub(crate) fn vote_reply_in(reply: v1::VoteReply) -> Result<VoteResponse<TypeCon
 }
 
 /// Converts the result of one append request to protobuf.
-pub(crate) fn append_response_out(response: StreamAppendResult<TypeConfig>) -> Body {
+pub(crate) fn append_response_out(response: AppendResult<TypeConfig>) -> Body {
     match response {
         Ok(last) => Body::Append(v1::AppendSuccess { last: last.as_ref().map(log_id_out) }),
-        Err(StreamAppendError::Conflict(at)) => Body::Conflict(log_id_out(&at)),
-        Err(StreamAppendError::HigherVote(vote)) => Body::HigherVote(vote_out(&vote)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_leader_never_sends_the_commit_of_a_later_term() {
-        let sent = |commit_term| {
-            let commit = LogPosition { term: Term(commit_term), index: LogIndex(9) };
-            let (message, _) = append_out(AppendEntriesRequest {
-                vote: Vote::new_committed(3, NodeId::new(1, 1)),
-                prev_log_id: None,
-                leader_commit: Some(log_id(commit)),
-                entries: Vec::new(),
-            });
-            message.commit.map(|commit| commit.term)
-        };
-        assert_eq!([sent(2), sent(3), sent(4)], [Some(2), Some(3), None]);
+        Err(AppendError::Conflict { log_id, .. }) => Body::Conflict(log_id_out(&log_id)),
+        Err(AppendError::HigherVote(vote)) => Body::HigherVote(vote_out(&vote)),
     }
 }

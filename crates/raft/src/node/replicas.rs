@@ -283,9 +283,6 @@ impl Node {
         let previous = groups.insert(replica.group, Arc::new(hosted));
         drop(groups);
         debug_assert!(previous.is_none(), "the replica of {} is open twice", replica.group);
-        // Pause the election and heartbeat timers while the Raft group is being created. A leader
-        // is usually elected long before they would fire.
-        replica.quiescence.pause_timers(bootstrap != Bootstrap::Over);
         match bootstrap {
             Bootstrap::Leads => drop(tokio::spawn(bootstrap::run_first_election(replica.clone()))),
             // The designated leader starts the first election, so the replicas don't split the
@@ -293,6 +290,7 @@ impl Node {
             Bootstrap::Follows => {}
             Bootstrap::Over => {
                 tokio::spawn(bootstrap::campaign_while_leaderless(replica.clone()));
+                tokio::spawn(replica.clone().replace_silent_leader());
             }
         }
     }
@@ -347,7 +345,7 @@ impl Node {
             let (config, elects) = (&shared.config, barrier.may_campaign(&log));
             let election = config.election_min..config.election_max;
             let settings = raft_settings(group.to_string(), config.heartbeat, election, elects);
-            let (damage, timers) = (Arc::clone(&store.damage), Arc::clone(&store.timers));
+            let (damage, disk_wait) = (Arc::clone(&store.damage), store.disk_wait.clone());
             let raft: Raft<TypeConfig, Applier> =
                 Raft::new(me, settings, network, store, applier).await.map_err(|err| {
                     // On startup, openraft reads entries that were not verified when the log was
@@ -362,10 +360,9 @@ impl Node {
                 peers: Arc::clone(&shared.peers),
                 space: shared.space.subscribe(),
                 rejections,
+                disk_wait,
             };
             let replica = Replica::new(raft, log, barrier, progress, others, close);
-            let quiescence = Arc::clone(&replica.quiescence);
-            drop(timers.set(Box::new(move |waits| quiescence.wait_for_disk(waits))));
             if let Some(term) = torn_in {
                 tokio::spawn(
                     replica.clone().verify_torn_tail(term, Arc::clone(&shared.env.executor)),

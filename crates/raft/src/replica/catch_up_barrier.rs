@@ -158,7 +158,7 @@ impl Replica {
                 return;
             }
             missing.lost = Some(acked);
-            self.raft.runtime_config().elect(false);
+            self.election_timer.set_may_campaign(false);
         }
         let last = self.log.last().map(|last| last.index);
         warn!(group = %self.group, ?last, acked = %acked.index, "the disk lost acked entries: waiting for the leader to resend them");
@@ -168,7 +168,7 @@ impl Replica {
     /// Re-enables openraft's elections once the log has regained the entries that this replica once
     /// acked.
     pub(super) fn campaign_when_caught_up(&self) {
-        let (raft, log) = (self.raft.clone(), Arc::downgrade(&self.log));
+        let (timer, log) = (Arc::clone(&self.election_timer), Arc::downgrade(&self.log));
         let barrier = Arc::clone(&self.barrier);
         tokio::spawn(async move {
             while let Some(log) = log.upgrade() {
@@ -182,7 +182,7 @@ impl Replica {
                         // protection.
                         (missing.lost, missing.required) = (None, None);
                         info!(group = %log.group(), "replica has caught up and takes part in elections again");
-                        raft.runtime_config().elect(true);
+                        timer.set_may_campaign(true);
                         return;
                     }
                 }

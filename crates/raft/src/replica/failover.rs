@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::raft::TransferLeaderRequest;
 use openraft::vote::RaftVote;
 use tidelog_proto::v1::VoteReply;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
@@ -18,14 +18,14 @@ use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Term};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
 use super::Replica;
 use super::leadership::Role;
-use crate::config::{TypeConfig, Vote, log_id, position};
+use crate::config::Vote;
 use crate::link::peers::Peers;
-use crate::link::wire;
+use crate::link::wire::{self, Candidacy};
 
 /// The initial and maximum backoff between the pre-votes of a failover. It grows fourfold with each
 /// retry. Retries are needed because other voters may notice the leader's failure later than this
@@ -47,6 +47,10 @@ const WINNER_TIMEOUT: Duration = Duration::from_millis(500);
 /// leader that has stopped leading, and a leader that this replica has not heard from since the
 /// replica was opened. A healthy leader sends a heartbeat every 500 ms by default.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// The delay between the voters' turns to replace a leader that is silent after their restart. It
+/// is long, because all Raft groups of the node may hold that election at once.
+const RESTART_STEP: Duration = Duration::from_millis(500);
 
 /// How long a voter may take to respond to a failover pre-vote.
 const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -181,6 +185,12 @@ impl Replica {
         self.lacks_leader(self.me)
     }
 
+    /// Whether an append or a regular heartbeat arrived within the minimum election timeout.
+    pub(crate) fn hears_leader(&self) -> bool {
+        let timeout = Duration::from_millis(self.raft.config().election_timeout_min);
+        self.failover.heard().is_some_and(|heard| heard.elapsed() < timeout)
+    }
+
     /// Returns how many live voters should try to replace the lost leader before this node does, or
     /// `None` if this node is not a voter. Voters take turns in node id order, starting after the
     /// lost leader.
@@ -198,6 +208,18 @@ impl Replica {
     /// the second in line waits for `step`, the third for twice that, and so on.
     pub(crate) fn take_over(&self, step: Duration) -> BoxFuture<'static, ()> {
         Box::pin(self.clone().fail_over(step))
+    }
+
+    /// Replaces the leader that this newly opened replica remembers, if that leader stays silent.
+    ///
+    /// After a restart, openraft grants that leader a new lease. If the leader has restarted too
+    /// and cannot win again, the election would wait for the lease and an election timeout.
+    pub(crate) async fn replace_silent_leader(self) {
+        let mut closing = self.closing.subscribe();
+        let is_open = timeout(SILENCE_MAX, closing.wait_for(|closing| *closing)).await.is_err();
+        if is_open && self.misses_leader() {
+            self.take_over(RESTART_STEP).await;
+        }
     }
 
     /// Campaigns to replace a lost leader, once a quorum agrees that the leader is lost.
@@ -267,11 +289,9 @@ impl Replica {
             return false;
         }
         let next = Vote::new(vote.leader_id.term + 1, self.me);
-        let mut request = VoteRequest::new(next, self.log.last().map(log_id));
-        request.leadership_transfer = true;
-        let request = &request;
+        let candidacy = &Candidacy { vote: next, last: self.log.last(), overrides_lease: true };
         let grants = |voter: NodeId| async move {
-            self.request_pre_vote(voter, request).await?.granted.then_some(voter)
+            self.request_pre_vote(voter, candidacy).await?.granted.then_some(voter)
         };
         self.quorum_agrees(grants).await
     }
@@ -280,10 +300,10 @@ impl Replica {
     pub(super) async fn request_pre_vote(
         &self,
         voter: NodeId,
-        request: &VoteRequest<TypeConfig>,
+        candidacy: &Candidacy,
     ) -> Option<VoteReply> {
         let peer = self.failover.peers.get(voter);
-        let ask = RequestBody::PreVote(wire::vote_request_out(request));
+        let ask = RequestBody::PreVote(wire::vote_request_out(candidacy));
         match peer.call(self.group.to_bytes().to_vec(), ask, PRE_VOTE_TIMEOUT).await? {
             ResponseBody::Vote(reply) => Some(reply),
             _ => None,
@@ -292,11 +312,10 @@ impl Replica {
 
     /// Whether to grant a failover pre-vote: this replica has lost the leader too, and the
     /// candidate's log is up to date. Granting it changes no state.
-    pub(super) fn supports(&self, asked: &VoteRequest<TypeConfig>) -> bool {
-        let asked_last = asked.last_log_id.as_ref().map(position);
-        self.may_vote_for(asked_last).is_ok()
-            && asked_last >= self.log.last()
-            && self.lacks_leader(asked.vote.leader_id.voted_for)
+    pub(super) fn supports(&self, candidacy: &Candidacy) -> bool {
+        self.may_vote_for(candidacy.last).is_ok()
+            && candidacy.last >= self.log.last()
+            && self.lacks_leader(candidacy.vote.leader_id.voted_for)
             && !self.is_electing()
     }
 

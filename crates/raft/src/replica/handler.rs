@@ -7,7 +7,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryFutureExt};
 use openraft::errors::Fatal;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteResponse,
 };
 use tidelog_log::{Checkpoint, Log};
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
@@ -15,15 +15,16 @@ use tracing::debug;
 
 use super::Replica;
 use super::leadership::Role;
-use crate::config::{TypeConfig, Vote, log_id, position};
+use crate::config::{TypeConfig, Vote, log_id};
 use crate::link::server::RequestHandler;
+use crate::link::wire::Candidacy;
 use crate::store::applier::as_snapshot;
 
 impl RequestHandler for Replica {
     fn append(
         &self,
         input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
-    ) -> BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>> {
+    ) -> BoxStream<'static, Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>> {
         let (quiescence, failover) = (Arc::clone(&self.quiescence), Arc::clone(&self.failover));
         // End the stream of append requests when this replica closes. Otherwise it would keep
         // consuming requests that are meant for the replica once it is reopened.
@@ -31,7 +32,7 @@ impl RequestHandler for Replica {
         let closed = Box::pin(async move { drop(closing.wait_for(|closing| *closing).await) });
         // Any append, even an empty heartbeat, shows that the leader is alive and awake.
         let input = input.take_until(closed).inspect(move |_| {
-            quiescence.record_leader_message();
+            quiescence.wake();
             failover.record_leader_message();
         });
         self.raft.stream_append(input).boxed()
@@ -40,17 +41,14 @@ impl RequestHandler for Replica {
     fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> BoxFuture<'static, Result<StreamAppendResult<TypeConfig>, String>> {
+    ) -> BoxFuture<'static, Result<AppendResult<TypeConfig>, String>> {
         if *self.closing.borrow() {
             return Box::pin(std::future::ready(Err("the replica is closing".to_owned())));
         }
-        self.quiescence.record_leader_message();
+        self.quiescence.wake();
         self.failover.record_leader_message();
-        let (raft, prev) = (self.raft.clone(), request.prev_log_id);
-        Box::pin(async move {
-            let response = raft.append_entries(request).await.map_err(|err| err.to_string())?;
-            Ok(response.into_stream_result(prev, prev))
-        })
+        let raft = self.raft.clone();
+        Box::pin(async move { raft.append_entries(request).await.map_err(|err| err.to_string()) })
     }
 
     fn check_acked(&self, vote: Vote, acked: LogPosition) {
@@ -61,18 +59,23 @@ impl RequestHandler for Replica {
 
     fn vote(
         &self,
-        mut request: VoteRequest<TypeConfig>,
+        candidacy: Candidacy,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
-        let allowed = self.may_vote_for(request.last_log_id.as_ref().map(position));
-        let (raft, failover) = (self.raft.clone(), Arc::clone(&self.failover));
+        let allowed = self.may_vote_for(candidacy.last);
         // If we also consider the leader failed, treat the request as a leadership transfer.
         // openraft then votes right away, even if it heard from that leader recently.
-        request.leadership_transfer |= self.supports(&request);
+        let overrides_lease = candidacy.overrides_lease || self.supports(&candidacy);
         self.quiescence.wake();
+        let replica = self.clone();
         Box::pin(async move {
             allowed?;
-            let voting = failover.vote();
-            let response = raft.vote(request).map_err(|err| err.to_string()).await?;
+            let voting = replica.failover.vote();
+            // openraft ignores a lease only if the request names the leader that this replica
+            // follows. It is safe to name that leader for the candidate: no read relies on a lease.
+            let lease_holder =
+                if overrides_lease { Some(replica.current_vote().await?) } else { None };
+            let request = candidacy.into_request(lease_holder);
+            let response = replica.raft.vote(request).map_err(|err| err.to_string()).await?;
             if response.vote_granted {
                 voting.cast();
             }
@@ -82,23 +85,23 @@ impl RequestHandler for Replica {
 
     fn pre_vote(
         &self,
-        request: VoteRequest<TypeConfig>,
+        candidacy: Candidacy,
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, String>> {
         // Read our role before our last log position. Otherwise, if we became the leader between
         // the two reads, we would report an outdated position as the end of the leader's log.
         let now = *self.leadership.borrow();
-        let (last, supports) = (self.log.last().map(log_id), self.supports(&request));
-        if request.leadership_transfer {
+        let (last, supports) = (self.log.last().map(log_id), self.supports(&candidacy));
+        if candidacy.overrides_lease {
             // This pre-vote is part of a failover (`Replica::fail_over`). Respond without involving
             // openraft, which may be blocked on the disk. The response also says whether we are the
             // leader. A replica that discarded an incomplete write needs that, because it sends the
             // same request to find out where the leader's log ends.
             let leads =
                 (now.role == Role::Leader).then(|| Vote::new_committed(now.term.0, self.me));
-            let response = VoteResponse::new(leads.unwrap_or(request.vote), last, supports);
+            let response = VoteResponse::new(leads.unwrap_or(candidacy.vote), last, supports);
             return Box::pin(std::future::ready(Ok(response)));
         }
-        let allowed = self.may_vote_for(request.last_log_id.as_ref().map(position));
+        let allowed = self.may_vote_for(candidacy.last);
         // An idle (quiesced) replica gets no regular heartbeats, so openraft would assume that the
         // leader is gone and grant the pre-vote. If the leader is in fact healthy, we reject the
         // pre-vote ourselves. The leader resumes its heartbeats once it sees that the candidate is
@@ -112,9 +115,9 @@ impl RequestHandler for Replica {
             allowed?;
             if has_leader || supports {
                 let vote = replica.current_vote().await?;
-                return Ok(VoteResponse::new(vote, last, supports && request.vote >= vote));
+                return Ok(VoteResponse::new(vote, last, supports && candidacy.vote >= vote));
             }
-            replica.raft.pre_vote(request).map_err(|err| err.to_string()).await
+            replica.raft.pre_vote(candidacy.into_request(None)).map_err(|err| err.to_string()).await
         })
     }
 

@@ -1,9 +1,8 @@
 //! Sends an active leader's heartbeats.
 //!
-//! openraft can send them itself, but its timer wakes each Raft group five times per heartbeat, and
-//! it sends them even while entries flow. With many active partitions, that takes more CPU time
-//! than the entries do. An ack of an entry proves all that the response to a heartbeat would. So
-//! the leader sends heartbeats only when a follower has acked nothing for a heartbeat interval.
+//! An ack of an entry proves all that the response to a heartbeat would. So the leader sends
+//! heartbeats only when a follower has acked nothing for a heartbeat interval. With many active
+//! partitions, openraft's own timer would take more CPU time than the entries do.
 //!
 //! After an entry, another is likely to follow, so the leader then waits for up to two intervals.
 

@@ -10,14 +10,16 @@ use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 use tidelog_log::Log;
 use tidelog_types::{NodeId, RaftGroupId, Term, canary};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tracing::{error, info};
 
+use super::election_timer::ElectionTimer;
 use super::heartbeat::HeartbeatTimer;
 use super::metrics::latest;
 use super::quiescence::Quiescence;
 use crate::config::TypeConfig;
 use crate::store::applier::Applier;
+use crate::store::log_store::DiskWait;
 use crate::store::machines::Progress;
 
 /// A replica's current role in its Raft group.
@@ -61,24 +63,28 @@ const QUORUM_CHECK: Duration = Duration::from_millis(250);
 /// ready after `QUORUM_SILENCE_MAX`, the interval grows to `QUORUM_CHECK`.
 const READY_CHECK: Duration = Duration::from_millis(10);
 
-/// Publishes leadership changes, and sends heartbeats while this replica leads, until openraft
+/// The state that decides whether a replica's heartbeat and election timers run.
+pub(super) struct Timers {
+    pub(super) quiescence: Arc<Quiescence>,
+    pub(super) election: Arc<ElectionTimer>,
+    pub(super) disk_wait: DiskWait,
+}
+
+/// Publishes leadership changes, and runs the heartbeat and election timers, until openraft
 /// stops. If openraft failed while this replica was the leader, returns the other voters so that
 /// one of them can be asked to take over. The most up-to-date voter comes first.
-pub(crate) async fn track_leadership(
+pub(super) async fn track_leadership(
     log: Weak<Log>,
     group: RaftGroupId,
     raft: Raft<TypeConfig, Applier>,
     mut progress: watch::Receiver<Progress>,
-    quiescence: Arc<Quiescence>,
+    timers: Timers,
     sender: watch::Sender<Leadership>,
 ) -> Vec<NodeId> {
+    let Timers { quiescence, election, disk_wait } = timers;
     let (me, mut server) = (*raft.node_id(), raft.server_metrics());
     let mut quiescence_changes = quiescence.changes();
     let (mut since, mut heartbeats) = (Instant::now(), HeartbeatTimer::new(&raft));
-    // A follower pauses its election timer while it hears from its leader. Check twice per election
-    // timeout whether the leader has gone silent, so that the timer resumes in time to start an
-    // election.
-    let check_every = Duration::from_millis(raft.config().election_timeout_min) / 2;
     loop {
         let silence = quorum_silence(&raft, &quiescence);
         let now = observe(&latest(&server, Clone::clone), &progress, silence, me);
@@ -100,18 +106,15 @@ pub(crate) async fn track_leadership(
             }
         }
         let leads = now.role == Role::Leader;
-        quiescence.set_leading(leads);
-        if leads || now.role == Role::Candidate {
-            // Only a follower pauses its timers, while it hears from its leader.
-            quiescence.pause_timers(false);
-        }
+        let timer_starts = election.set_awake(quiescence.is_awake());
         if let Some(log) = log.upgrade() {
             // Consumers and followers read from the leader, so only its writes are worth caching.
             log.expect_readers(leads);
         }
         let is_active_leader = leads && quiescence.is_awake();
         let mut next_check = Instant::now() + check_delay(now, silence, since.elapsed());
-        if is_active_leader && !quiescence.waits_for_disk() {
+        // While openraft is blocked on the disk, requests for heartbeats would pile up in its queue.
+        if is_active_leader && !disk_wait.is_waiting() {
             next_check = next_check.min(heartbeats.tick(&raft).await);
         } else {
             heartbeats.stop();
@@ -126,7 +129,7 @@ pub(crate) async fn track_leadership(
             // doesn't notify us of acks. An idle (quiesced) leader skips this check: its node wakes
             // it if the followers stop responding to the node's own heartbeats.
             () = sleep_until(next_check), if is_active_leader => {}
-            () = sleep(check_every), if quiescence.timers_paused() => quiescence.check_leader_contact(),
+            () = sleep_until(timer_starts.unwrap_or(next_check)), if timer_starts.is_some() => {}
             // This task holds the sender, so the channel never closes.
             _ = quiescence_changes.changed() => {}
         }

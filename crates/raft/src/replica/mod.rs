@@ -4,7 +4,7 @@
 //!
 //! - [`leadership`] decides when a leader may serve, and [`read_index`] confirms it for a read.
 //! - [`failover`] replaces a failed leader quickly, and [`transfer`] moves leadership on request.
-//! - [`quiescence`] stops the heartbeats of an idle Raft group.
+//! - [`quiescence`] stops the heartbeats and the [`election_timer`] of an idle Raft group.
 //! - [`catch_up_barrier`] and [`torn_tail`] restrict the votes of a replica that lost entries.
 //! - [`reconfigure`] changes the membership.
 //!
@@ -13,6 +13,7 @@
 
 pub(crate) mod catch_up_barrier;
 pub(crate) mod commands;
+mod election_timer;
 mod failover;
 pub(crate) mod handle;
 mod handler;
@@ -30,6 +31,7 @@ mod unsafe_recovery;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::{Raft, RaftMetrics};
@@ -39,8 +41,9 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use self::catch_up_barrier::CatchUpBarrier;
+use self::election_timer::ElectionTimer;
 use self::failover::Failover;
-use self::leadership::{Leadership, failure, track_leadership};
+use self::leadership::{Leadership, Timers, failure, track_leadership};
 use self::metrics::latest;
 use self::quiescence::Quiescence;
 use self::read_index::Rounds;
@@ -52,6 +55,7 @@ use crate::link::rejections::PreVoteRejections;
 use crate::store::applier::Applier;
 use crate::store::completion;
 use crate::store::disk_space::DiskSpace;
+use crate::store::log_store::DiskWait;
 use crate::store::machines::Progress;
 
 /// The handles through which a replica reaches its peers and observes its node.
@@ -60,6 +64,7 @@ pub(crate) struct PeerHandles {
     pub(crate) peers: Arc<Peers>,
     pub(crate) space: watch::Receiver<DiskSpace>,
     pub(crate) rejections: Arc<PreVoteRejections>,
+    pub(crate) disk_wait: DiskWait,
 }
 
 /// A running openraft instance and our state around it. Clones refer to the same replica.
@@ -81,6 +86,7 @@ pub(crate) struct Replica {
     pub(crate) rejections: Arc<PreVoteRejections>,
     /// The state of the node's disk.
     space: watch::Receiver<DiskSpace>,
+    election_timer: Arc<ElectionTimer>,
     failover: Arc<Failover>,
     rounds: Arc<Rounds>,
     /// Set to true to abort whatever openraft is waiting for, so that it can stop.
@@ -112,15 +118,22 @@ impl Replica {
         others: PeerHandles,
         closing: watch::Sender<bool>,
     ) -> Self {
-        let PeerHandles { heartbeats, peers, space, rejections } = others;
+        let PeerHandles { heartbeats, peers, space, rejections, disk_wait } = others;
         let (me, group) = (*raft.node_id(), log.group());
         let (sender, leadership) = watch::channel(Leadership::default());
+        let is_caught_up = raft.config().enable_elect;
         let instance = raft.clone();
-        let ticks = Box::new(move |on| instance.runtime_config().tick(on));
-        let quiescence = Arc::new(Quiescence::new(heartbeats, ticks));
-        let tracked = Arc::clone(&quiescence);
+        let switch = Box::new(move |on| instance.runtime_config().elect(on));
+        let wake_delay = Duration::from_millis(raft.config().election_timeout_min) / 2;
+        let election_timer = Arc::new(ElectionTimer::new(switch, is_caught_up, wake_delay));
+        let quiescence = Arc::new(Quiescence::new(heartbeats));
+        let timers = Timers {
+            quiescence: Arc::clone(&quiescence),
+            election: Arc::clone(&election_timer),
+            disk_wait,
+        };
         let following =
-            track_leadership(Arc::downgrade(&log), group, raft.clone(), progress, tracked, sender);
+            track_leadership(Arc::downgrade(&log), group, raft.clone(), progress, timers, sender);
         let (failover, closing) = (Arc::new(Failover::new(Arc::clone(&peers))), Arc::new(closing));
         tokio::spawn(async move {
             // If openraft fails while this replica leads, ask another voter to take over. The other
@@ -128,7 +141,7 @@ impl Replica {
             // their liveness probes.
             ask_successor(group, following.await, &peers).await;
         });
-        let (is_caught_up, barrier) = (barrier.may_campaign(&log), Arc::new(barrier));
+        let barrier = Arc::new(barrier);
         let replica = Self {
             group,
             me,
@@ -139,6 +152,7 @@ impl Replica {
             quiescence,
             rejections,
             space,
+            election_timer,
             failover,
             rounds: Arc::default(),
             closing,

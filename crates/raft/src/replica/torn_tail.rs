@@ -25,7 +25,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::raft::VoteRequest;
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -33,7 +32,7 @@ use tracing::{info, warn};
 use super::Replica;
 use crate::config::Vote;
 use crate::environment::executor::{self, Executor};
-use crate::link::wire;
+use crate::link::wire::{self, Candidacy};
 use crate::store::completion;
 
 /// The initial pause before the other voters are asked again for their last log positions. It
@@ -144,8 +143,7 @@ impl Replica {
     /// failover pre-vote for this purpose. Such a request changes nothing on the voter, and every
     /// Tidelog version includes its last position in the response.
     async fn poll_voters(&self, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Report> {
-        let mut request = VoteRequest::new(Vote::new(0, self.me), None);
-        request.leadership_transfer = true;
+        let request = Candidacy { vote: Vote::new(0, self.me), last: None, overrides_lease: true };
         let poll = async |voter: NodeId| {
             let reply = self.request_pre_vote(voter, &request).await?;
             let vote = reply.vote.filter(|vote| vote.committed && vote.node == voter.to_u64());

@@ -87,8 +87,8 @@ impl Replica {
         if *self.space.borrow() == DiskSpace::Hangs {
             return Ok(());
         }
-        // The target has not taken over in time. openraft never times out a transfer and would
-        // reject writes forever, so ask any other voter to take over.
+        // The target has not taken over in time. openraft would reject writes for at least an
+        // election timeout, so ask any other voter to take over.
         for &voter in &status.voters {
             if voter != self.me
                 && can_lead(voter)

@@ -175,7 +175,7 @@ pub(crate) fn as_snapshot(start: Checkpoint) -> io::Result<Option<Snapshot>> {
     let membership =
         membership_codec::decode_stored(&mut &start.machine[..]).map_err(io::Error::other)?;
     let meta = SnapshotMeta { last_log_id: Some(log_id(last)), last_membership: membership };
-    Ok(Some(Snapshot { meta, snapshot: Box::new(start) }))
+    Ok(Some(Snapshot { meta, snapshot: start }))
 }
 
 impl RaftStateMachine<TypeConfig> for Applier {

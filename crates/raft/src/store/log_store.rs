@@ -1,6 +1,7 @@
 //! Implements openraft's log storage on top of one Raft group's log and the node's `votes.log`.
 
 use std::ops::{Bound, Range, RangeBounds};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
@@ -28,8 +29,22 @@ const REPAIR_CHECK: Duration = Duration::from_millis(200);
 /// log at once.
 const APPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Called with `true` when openraft starts to wait for the disk, and with `false` when it is done.
-type DiskWaitHook = Box<dyn Fn(bool) + Send + Sync>;
+/// Tells whether openraft is blocked until a vote or a truncation reaches the disk.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DiskWait(Arc<AtomicBool>);
+
+impl DiskWait {
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    async fn during<T>(self, work: impl Future<Output = T>) -> T {
+        self.0.store(true, Ordering::Relaxed);
+        let done = work.await;
+        self.0.store(false, Ordering::Relaxed);
+        done
+    }
+}
 
 /// The log storage of one Raft group. Clones read the same log.
 #[derive(Clone)]
@@ -44,8 +59,7 @@ pub(crate) struct LogStore {
     pub(crate) damage: Arc<OnceLock<String>>,
     /// Becomes true when the replica is closing, which aborts any wait.
     closing: watch::Receiver<bool>,
-    /// Used to stop the replica's timers while openraft waits for the disk.
-    pub(crate) timers: Arc<OnceLock<DiskWaitHook>>,
+    pub(crate) disk_wait: DiskWait,
 }
 
 impl fmt::Debug for LogStore {
@@ -64,8 +78,8 @@ impl LogStore {
         background: Arc<BackgroundThrottle>,
         closing: watch::Receiver<bool>,
     ) -> Self {
-        let (damage, timers) = (Arc::default(), Arc::default());
-        Self { group, log, votes, executor, suspects, background, damage, closing, timers }
+        let (damage, disk_wait) = Default::default();
+        Self { group, log, votes, executor, suspects, background, damage, closing, disk_wait }
     }
 
     /// Waits for a write, which a full disk can delay indefinitely. Fails if the replica closes
@@ -233,8 +247,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let timers = Arc::clone(&self.timers);
-        with_timers_stopped(&timers, self.write_vote(vote)).await
+        self.disk_wait.clone().during(self.write_vote(vote)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -294,7 +307,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let cut = disk_space::retry_while_full(&*self.executor, self.group, move || {
             log.truncate_after(last)
         });
-        with_timers_stopped(&self.timers, cut).await?;
+        self.disk_wait.clone().during(cut).await?;
         failpoint!("replica", "truncate", After);
         Ok(())
     }
@@ -313,16 +326,4 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 fn bytes_of_records(entries: &[log::NewEntry]) -> usize {
     let records = entries.iter().filter(|entry| entry.kind == log::Kind::Records);
     records.flat_map(|entry| &entry.body).map(|batch| batch.len()).sum()
-}
-
-/// Stops the replica's timers while openraft waits for `work`.
-async fn with_timers_stopped<T>(
-    timers: &OnceLock<DiskWaitHook>,
-    work: impl Future<Output = T>,
-) -> T {
-    let timers = timers.get();
-    timers.inspect(|hook| hook(true));
-    let done = work.await;
-    timers.inspect(|hook| hook(false));
-    done
 }

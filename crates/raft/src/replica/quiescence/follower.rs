@@ -34,7 +34,6 @@ impl Quiescence {
             Phase::Awake { .. } if may() => {
                 quiesced = true;
                 *phase = Phase::Following { leader, term, list, heard: Instant::now() };
-                (self.ticks)(false);
                 true
             }
             Phase::Awake { .. } | Phase::Offering { .. } | Phase::Leading { .. } => false,

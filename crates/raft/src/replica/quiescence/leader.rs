@@ -63,7 +63,6 @@ impl Quiescence {
                 true => Phase::Leading { state },
                 false => Phase::Offering { state, since: Instant::now(), open },
             };
-            (self.ticks)(false);
             true
         });
     }

@@ -11,9 +11,6 @@
 //! Any activity wakes a replica: a proposal, a message from another member, or a peer failure. An
 //! awake follower says so in its heartbeat response, which wakes the leader.
 //!
-//! Separately, an awake follower *pauses* its timers while it hears from its leader. They only
-//! serve to start elections, and would otherwise tick ten times a second.
-//!
 //! Quiescence doesn't affect safety: openraft alone decides votes, appends and commits.
 
 mod follower;
@@ -21,7 +18,6 @@ pub(crate) mod idle;
 pub(crate) mod leader;
 #[cfg(test)]
 mod tests;
-mod timers;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -47,10 +43,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// The replica is awake. Its timers run unless they are paused.
+    /// The replica is awake, and its timers run.
     Awake {
-        /// Whether the timers are paused because the leader was heard recently.
-        timers_paused: bool,
         /// Whether a quorum has responded to this leader's heartbeats since the leader woke.
         /// openraft rejects writes until such a response has renewed the leader's lease. Unused on
         /// a follower.
@@ -75,21 +69,11 @@ pub(crate) enum Phase {
     },
 }
 
-/// A callback that turns openraft's timers on (`true`) or off.
-type Ticks = Box<dyn Fn(bool) + Send + Sync>;
-
 /// The quiescence state of one replica.
 pub(crate) struct Quiescence {
     phase: watch::Sender<Phase>,
     busy: std::sync::Mutex<Instant>,
     heartbeats: Arc<HeartbeatTracker>,
-    ticks: Ticks,
-    /// Whether openraft is blocked on the disk.
-    waits: AtomicBool,
-    /// Whether this replica is the leader, which does not use openraft's timers.
-    leads: AtomicBool,
-    /// Whether a leader was heard since the last [`Quiescence::check_leader_contact`].
-    leader_heard: AtomicBool,
     /// Whether this replica has ever offered to quiesce.
     offered: AtomicBool,
     /// Held while a leader that has just woken contacts its quorum to renew its lease, so that only
@@ -104,21 +88,16 @@ impl fmt::Debug for Quiescence {
 }
 
 impl Quiescence {
-    /// Starts in the awake state. `ticks` turns the replica's timers on or off.
-    pub(crate) fn new(heartbeats: Arc<HeartbeatTracker>, ticks: Ticks) -> Self {
+    /// Starts in the awake state.
+    pub(crate) fn new(heartbeats: Arc<HeartbeatTracker>) -> Self {
         Self {
             phase: watch::Sender::new(Phase::Awake {
-                timers_paused: false,
                 lease_renewed: true,
                 confirmed: None,
                 followed: None,
             }),
             busy: std::sync::Mutex::new(Instant::now()),
             heartbeats,
-            ticks,
-            waits: AtomicBool::new(false),
-            leads: AtomicBool::new(false),
-            leader_heard: AtomicBool::new(false),
             offered: AtomicBool::new(false),
             lease_renewal: Mutex::new(()),
         }
@@ -134,7 +113,7 @@ impl Quiescence {
         matches!(*self.phase.borrow(), Phase::Awake { lease_renewed: true, .. })
     }
 
-    /// Subscribes to changes: quiescing, waking, and pausing or resuming the timers.
+    /// Subscribes to quiescing and waking.
     pub(crate) fn changes(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
     }
@@ -176,9 +155,7 @@ impl Quiescence {
                     (None, Some(self.heard(*leader, *list, *heard)))
                 }
             };
-            *phase =
-                Phase::Awake { timers_paused: false, lease_renewed: false, confirmed, followed };
-            self.switch_timers(phase);
+            *phase = Phase::Awake { lease_renewed: false, confirmed, followed };
             true
         })
     }

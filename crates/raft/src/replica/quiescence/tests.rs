@@ -1,7 +1,5 @@
 //! Tests of the quiescence state machine, under a paused clock.
 
-use std::sync::atomic::Ordering;
-
 use tidelog_types::LogIndex;
 use tokio::time::advance;
 
@@ -11,24 +9,16 @@ use super::*;
 struct Replica {
     quiescence: Quiescence,
     heartbeats: Arc<HeartbeatTracker>,
-    ticks: Arc<AtomicBool>,
 }
 
 impl Replica {
     fn new() -> Self {
         let heartbeats = Arc::<HeartbeatTracker>::default();
-        let ticks = Arc::new(AtomicBool::new(true));
-        let switch = Arc::clone(&ticks);
-        let switch = Box::new(move |on| switch.store(on, Ordering::Relaxed));
-        let quiescence = Quiescence::new(Arc::clone(&heartbeats), switch);
-        Self { quiescence, heartbeats, ticks }
+        Self { quiescence: Quiescence::new(Arc::clone(&heartbeats)), heartbeats }
     }
 
-    /// Also checks that the timers run exactly when the replica is awake.
     fn is_awake(&self) -> bool {
-        let awake = self.quiescence.is_awake();
-        assert_eq!(self.ticks.load(Ordering::Relaxed), awake);
-        awake
+        self.quiescence.is_awake()
     }
 
     fn agree(&self, brokers: &[u32]) {
@@ -145,29 +135,6 @@ async fn a_follower_stays_quiesced_while_its_list_is_repeated() {
     assert!(heartbeats.repeat_list(leader, 2));
     assert_eq!(replica.quiescence.poll(), None);
     assert!(replica.is_awake() && !heartbeats.repeat_list(leader, 2));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_follower_has_no_timers_while_it_hears_its_leader() {
-    let Replica { quiescence, ticks, .. } = Replica::new();
-    let timers_run = || ticks.load(Ordering::Relaxed);
-    for _ in 0..3 {
-        quiescence.record_leader_message();
-        quiescence.check_leader_contact();
-        assert!(quiescence.is_awake() && quiescence.timers_paused() && !timers_run());
-    }
-    quiescence.wait_for_disk(true);
-    quiescence.wait_for_disk(false);
-    assert!(!timers_run());
-    quiescence.check_leader_contact();
-    assert!(!quiescence.timers_paused() && timers_run(), "the leader has fallen silent");
-
-    quiescence.record_leader_message();
-    assert!(quiescence.follow(node(2), TERM, 1, || true));
-    assert!(
-        quiescence.wake() && timers_run(),
-        "waking resumes timers that were paused before quiescing"
-    );
 }
 
 #[tokio::test(start_paused = true)]
