@@ -1,6 +1,8 @@
 //! The broker's handle to a local replica of a coordinator, which holds consumer groups and
 //! transactional ids.
 
+use std::collections::BTreeSet;
+
 use std::sync::{Arc, RwLock};
 
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
@@ -26,6 +28,12 @@ pub struct Coordinator {
 
 impl Coordinator {
     replica_methods!();
+
+    /// Whether this replica can take a command now: it is a ready leader, and a quorum is up.
+    #[must_use]
+    pub fn is_writable(&self) -> bool {
+        self.replica.can_commit(|_| BTreeSet::new())
+    }
 
     /// The id of the coordinator's Raft group.
     #[must_use]

@@ -163,6 +163,7 @@ pub use replica::commands::CommandError;
 pub use replica::leadership::{Leadership, Role};
 pub use replica::reconfigure::{MemberError, MemberStep, Target};
 pub use replica::status::RaftStatus;
+pub use replica::torn_tail::TornTailWait;
 pub use replica::transfer::TransferError;
 pub use sources::with_sources;
 pub use store::disk_space::DiskSpace;

@@ -1,5 +1,6 @@
 //! The broker's handle to its replica of the metadata Raft group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tidelog_state::metadata::{Command, Machine, Outcome as Changed};
@@ -23,6 +24,12 @@ pub struct Metadata {
 
 impl Metadata {
     replica_methods!();
+
+    /// Whether this replica can take a command now: it is a ready leader, and a quorum is up.
+    #[must_use]
+    pub fn is_writable(&self) -> bool {
+        self.replica.can_commit(|_| BTreeSet::new())
+    }
 
     /// Watches the applied metadata.
     #[must_use]

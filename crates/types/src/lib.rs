@@ -70,6 +70,8 @@ pub mod partitioner;
 mod positions;
 pub mod queue;
 #[cfg(tidelog_faults)]
+pub mod recovery_events;
+#[cfg(tidelog_faults)]
 pub mod repeats;
 pub mod schema;
 pub mod sync;

@@ -51,14 +51,29 @@ pub struct Health {
     pub one_way_links: Vec<OneWayLink>,
     /// The total number of partitions.
     pub partitions: u32,
-    /// The first 1,000 partitions that have no leader.
+    /// The first 1,000 partitions that cannot take a write.
     pub leaderless: Vec<TopicPartition>,
-    /// The number of partitions that have no leader.
+    /// The number of partitions that cannot take a write.
     pub leaderless_count: u32,
+    /// The brokers that some of those partitions wait for after a torn tail.
+    pub awaited_brokers: Vec<AwaitedBroker>,
     /// The first 1,000 partitions with a replica that is down or lagging far behind.
     pub under_replicated: Vec<TopicPartition>,
     /// The number of under-replicated partitions.
     pub under_replicated_count: u32,
+}
+
+/// A broker whose absence keeps Raft groups without a leader. Another replica of each has discarded
+/// an incomplete write (a torn tail), and this broker may hold the only copy of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AwaitedBroker {
+    /// The broker.
+    pub broker: BrokerId,
+    /// The number of Raft groups that wait for it: partitions, and possibly the metadata.
+    pub raft_groups: u32,
+    /// The time until the last of these waits times out.
+    pub remaining: Duration,
 }
 
 /// A pair of brokers that can connect in only one direction: broker `from` cannot connect to broker
@@ -131,10 +146,21 @@ impl Health {
             partitions: health.partitions,
             leaderless: partitions(&health.leaderless)?,
             leaderless_count: health.leaderless_count,
+            awaited_brokers: health.awaited_brokers.into_iter().map(AwaitedBroker::from).collect(),
             under_replicated: partitions(&health.under_replicated)?,
             under_replicated_count: health.under_replicated_count,
             summary: health.summary,
         })
+    }
+}
+
+impl From<v1::AwaitedBroker> for AwaitedBroker {
+    fn from(awaited: v1::AwaitedBroker) -> Self {
+        Self {
+            broker: BrokerId(awaited.broker_id),
+            raft_groups: awaited.raft_groups,
+            remaining: Duration::from_millis(awaited.remaining_ms),
+        }
     }
 }
 

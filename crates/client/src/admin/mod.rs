@@ -47,7 +47,7 @@ pub use group_description::{
     GroupDescription, GroupLag, GroupPartition, GroupState, GroupSummary, MemberDescription,
     OffsetChange, OwnedPartition, SeekTarget,
 };
-pub use health::{BrokerOutage, Health, HealthStatus, OneWayLink};
+pub use health::{AwaitedBroker, BrokerOutage, Health, HealthStatus, OneWayLink};
 pub use moves::PartitionMove;
 pub use offsets::{ListedOffset, OffsetAt};
 pub use raft::{RaftDescription, ReplicaDescription};

@@ -72,6 +72,7 @@ rpcs! {
     DispatchRequest -> DispatchResponse, "QueuePeerService/Dispatch",
         |it| matches!(it.operation, Some(v1::dispatch_request::Operation::Lease(_)));
     ReportActivityRequest -> ReportActivityResponse, "ActivityPeerService/ReportActivity";
+    ReportAvailabilityRequest -> ReportAvailabilityResponse, "HealthPeerService/ReportAvailability";
     ClusterHealthRequest -> ClusterHealthResponse, "AdminService/ClusterHealth";
     DescribeReplicasRequest -> DescribeReplicasResponse, "AdminService/DescribeReplicas";
     DescribePartitionRaftRequest -> DescribePartitionRaftResponse, "AdminService/DescribePartitionRaft";

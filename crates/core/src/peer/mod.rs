@@ -1,8 +1,8 @@
 //! Calls between brokers. This is the only part of the crate that uses gRPC.
 //!
 //! A broker sends a request to another broker through `forward`, over the pooled `connections`. It
-//! serves six services that only brokers call: `RaftService`, `controller`, `propagation`,
-//! `transactions`, `queues` and `activity`. A forwarded client request arrives at the ordinary
+//! serves seven services that only brokers call: `RaftService`, `controller`, `propagation`,
+//! `transactions`, `queues`, `activity` and `health`. A forwarded client request arrives at the ordinary
 //! public service on the internal listener.
 
 mod activity;
@@ -10,6 +10,7 @@ mod admission;
 pub(crate) mod connections;
 pub(crate) mod controller;
 pub(crate) mod forward;
+mod health;
 pub(crate) mod propagation;
 mod queues;
 pub(crate) mod transactions;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::activity_peer_service_server::ActivityPeerServiceServer;
 use tidelog_proto::v1::controller_service_server::ControllerServiceServer;
+use tidelog_proto::v1::health_peer_service_server::HealthPeerServiceServer;
 use tidelog_proto::v1::propagation_service_server::PropagationServiceServer;
 use tidelog_proto::v1::queue_peer_service_server::QueuePeerServiceServer;
 use tidelog_proto::v1::raft_service_server::{RaftServiceServer, SERVICE_NAME};
@@ -75,6 +77,7 @@ impl Core {
         Routes::from(router)
             .add_service(queues)
             .add_service(ActivityPeerServiceServer::new(activity::ActivityPeer(Arc::clone(self))))
+            .add_service(HealthPeerServiceServer::new(health::HealthPeer(Arc::clone(self))))
             .add_service(controller)
             .add_service(propagation)
             .add_service(transactions)

@@ -118,6 +118,15 @@ impl Replica {
         }
     }
 
+    /// Whether this replica is the leader, and can take a write now.
+    pub(crate) fn is_writable(&self) -> bool {
+        match &self.state {
+            ReplicaState::Open(partition) => partition.is_writable(),
+            ReplicaState::Coordinator(coordinator) => coordinator.is_writable(),
+            ReplicaState::Quarantined(_) => false,
+        }
+    }
+
     /// The size of the replica's log in bytes.
     pub(crate) fn log_bytes(&self) -> u64 {
         match &self.state {

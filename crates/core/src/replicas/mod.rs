@@ -3,6 +3,7 @@
 //! broker leads, `leaders` reports and balances leadership, and `repair` replaces corrupt replicas.
 //! Requests find a replica in `hosted`.
 
+pub(crate) mod availability;
 pub(crate) mod hosted;
 pub(crate) mod journal;
 pub(crate) mod leaders;

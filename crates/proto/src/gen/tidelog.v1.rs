@@ -597,7 +597,7 @@ pub struct ClusterHealthResponse {
     /// Total number of partitions in the cluster.
     #[prost(uint32, tag = "6")]
     pub partitions: u32,
-    /// Offline partitions, which have no leader. Lists at most 1,000.
+    /// Offline partitions, which cannot take a write. Lists at most 1,000.
     #[prost(message, repeated, tag = "7")]
     pub leaderless: ::prost::alloc::vec::Vec<TopicPartition>,
     /// Partitions with a replica that is on a dead broker or lags far behind. Lists at most 1,000.
@@ -633,6 +633,23 @@ pub struct ClusterHealthResponse {
     /// don't affect `status`.
     #[prost(string, repeated, tag = "16")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The brokers that offline partitions wait for after a torn tail.
+    #[prost(message, repeated, tag = "17")]
+    pub awaited_brokers: ::prost::alloc::vec::Vec<AwaitedBroker>,
+}
+/// AwaitedBroker is a broker whose absence keeps Raft groups without a leader. Another replica of
+/// each has discarded an incomplete write (a torn tail), and this broker may hold the only copy.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitedBroker {
+    /// Id of the broker.
+    #[prost(uint32, tag = "1")]
+    pub broker_id: u32,
+    /// Number of Raft groups that wait for it: partitions, and possibly the metadata.
+    #[prost(uint32, tag = "2")]
+    pub raft_groups: u32,
+    /// Time until the last of these waits times out.
+    #[prost(uint64, tag = "3")]
+    pub remaining_ms: u64,
 }
 /// OneWayLink is a broken direction between two brokers. The opposite direction works.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

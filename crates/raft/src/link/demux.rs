@@ -84,6 +84,7 @@ impl Demux {
                 let reply = v1::ProbeReply {
                     run: self.run,
                     low_on_space: self.groups.is_low_on_space(),
+                    rejects_records: !self.takes_records(),
                     clock_ms: self.groups.clock().0,
                     clock_in_doubt: self.groups.is_clock_suspect(),
                     beats: true,
@@ -202,6 +203,10 @@ impl Demux {
         v1::BeatReply { awake, holds: false }
     }
 
+    fn takes_records(&self) -> bool {
+        self.groups.space() < DiskSpace::VeryLow
+    }
+
     /// Whether the request has new entries that the disk has no space for. When the disk is nearly
     /// full, only entries with records are refused. When an earlier write is already waiting for
     /// space, all new entries are refused.
@@ -210,9 +215,9 @@ impl Demux {
         append: &AppendEntriesRequest<TypeConfig>,
         handler: &Arc<dyn RequestHandler>,
     ) -> bool {
-        let (log, takes_records) = (handler.log(), self.groups.space() < DiskSpace::VeryLow);
+        let log = handler.log();
         let waits = log.waits_for_space();
-        if takes_records && !waits {
+        if self.takes_records() && !waits {
             return false;
         }
         let last = log.log_tail().last.map_or(0, |last| last.index.0);

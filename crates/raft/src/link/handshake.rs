@@ -9,10 +9,10 @@ use tidelog_proto::v1::raft_service_client::RaftServiceClient;
 use tidelog_types::{BrokerId, FeatureLevel, FeatureLevels, Incarnation};
 use tokio::time::timeout;
 
-use super::channel;
+use super::{CONNECT_TIMEOUT, channel};
 use crate::environment::connector::Connector;
 
-/// How long a broker may take to respond.
+/// How long a broker may take to respond, once it is connected.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The identity that a broker reports in the handshake.
@@ -66,16 +66,15 @@ pub async fn handshake_with(
         initial_brokers: me.initial_brokers.clone(),
         incarnation: me.incarnation.map_or(0, |incarnation| incarnation.0),
     };
-    let ask = async {
-        let channel = channel::open(connector, address, expected).await?;
-        let response = RaftServiceClient::new(channel).introduce(request).await;
-        response
-            .map(tonic::Response::into_inner)
-            .map_err(|status| io::Error::other(status.message().to_owned()))
-    };
-    let response = timeout(TIMEOUT, ask).await.map_err(|_| {
-        io::Error::new(io::ErrorKind::TimedOut, "the broker did not respond within 1 s")
-    })??;
+    let timed_out = |what: String| io::Error::new(io::ErrorKind::TimedOut, what);
+    let channel = timeout(CONNECT_TIMEOUT, channel::open(connector, address, expected))
+        .await
+        .map_err(|_| timed_out(format!("cannot connect within {CONNECT_TIMEOUT:?}")))??;
+    let response = timeout(TIMEOUT, RaftServiceClient::new(channel).introduce(request))
+        .await
+        .map_err(|_| timed_out("the broker did not respond within 1 s".to_owned()))?
+        .map_err(|status| io::Error::other(status.message().to_owned()))?
+        .into_inner();
     Ok(PeerIdentity {
         broker: BrokerId(response.broker_id),
         incarnation: (response.incarnation > 0).then_some(Incarnation(response.incarnation)),

@@ -33,6 +33,12 @@ pub(crate) mod session;
 pub(crate) mod stragglers;
 pub(crate) mod wire;
 
+use std::time::Duration;
+
+/// How long connecting to a peer may take, from the TCP and TLS handshakes to the first response.
+/// That is several round trips, so the failure timeout for one probe is too short.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The maximum size of a gRPC message between brokers. It must fit the largest log entry plus the
 /// request's other fields.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;

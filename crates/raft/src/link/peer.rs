@@ -4,6 +4,7 @@
 //! connections and refuses new ones. A frozen or partitioned process stops responding to probes.
 
 use std::io;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,7 +22,7 @@ use tracing::{debug, info};
 
 use super::reachability::Reachability;
 use super::session::Session;
-use super::{channel, server};
+use super::{CONNECT_TIMEOUT, channel, server};
 use crate::environment::connector::Connector;
 use crate::environment::ticker::Ticker;
 
@@ -73,6 +74,8 @@ enum DialError {
     /// The peer refuses this node's connections because this node was declared permanently lost.
     #[error("{0}")]
     Fenced(String),
+    #[error("timed out after {CONNECT_TIMEOUT:?}")]
+    TimedOut,
 }
 
 impl From<Status> for DialError {
@@ -132,6 +135,7 @@ struct Observed {
     /// `None` until it reports that on the current connection.
     coalesces: Option<bool>,
     low_on_space: bool,
+    rejects_records: bool,
     clock_in_doubt: bool,
     cannot_reach_us: bool,
 }
@@ -230,11 +234,11 @@ impl Peer {
             };
             let address = self.pick_address(address, tries);
             tries += 1;
-            match timeout(probing.missed, self.dial(&*connector, &address)).await {
+            match self.dial_in_time(&*connector, &address, probing).await {
                 // While we were connecting, the peer's address changed or the peer was declared
                 // permanently lost. Drop the connection.
-                Ok(Ok(_)) if addresses.has_changed().unwrap_or(true) => {}
-                Ok(Ok(connection)) => {
+                Ok(_) if addresses.has_changed().unwrap_or(true) => {}
+                Ok(connection) => {
                     // `tries` selects the address for the next attempt. This address worked, so
                     // undo the increment to try it first when we reconnect.
                     tries -= 1;
@@ -248,7 +252,7 @@ impl Peer {
                         pause = (pause * 2).min(REDIAL_MAX);
                     }
                 }
-                Ok(Err(err)) => {
+                Err(err) => {
                     if let DialError::Fenced(reason) = &err {
                         let broker = self.node.broker;
                         let reason = format!("broker {broker} rejected the connection: {reason}");
@@ -259,9 +263,27 @@ impl Peer {
                     sleep(pause).await;
                     pause = (pause * 2).min(REDIAL_MAX);
                 }
-                Err(_) => self.set_status(PeerStatus::Dead),
             }
         }
+    }
+
+    /// Connects within [`CONNECT_TIMEOUT`]. The peer counts as dead once it has been silent for the
+    /// failure timeout, so that a failover need not wait, but the attempt continues.
+    async fn dial_in_time(
+        &self,
+        connector: &dyn Connector,
+        address: &str,
+        probing: Probing,
+    ) -> Result<Connection, DialError> {
+        let mut dial = pin!(timeout(CONNECT_TIMEOUT, self.dial(connector, address)));
+        let dialed = match timeout(probing.missed, &mut dial).await {
+            Ok(dialed) => dialed,
+            Err(_) => {
+                self.set_status(PeerStatus::Dead);
+                dial.await
+            }
+        };
+        dialed.unwrap_or(Err(DialError::TimedOut))
     }
 
     async fn dial(
@@ -327,6 +349,11 @@ impl Peer {
         self.observed.locked().low_on_space
     }
 
+    /// Whether the peer's last probe response reported a disk that takes no replicated records.
+    pub(crate) fn rejects_records(&self) -> bool {
+        self.observed.locked().rejects_records
+    }
+
     /// Whether the peer reported a nearly full disk or a possibly skewed clock.
     pub(crate) fn is_unfit_to_lead(&self) -> bool {
         self.is_low_on_space() || self.observed.locked().clock_in_doubt
@@ -351,6 +378,7 @@ impl Peer {
     fn record_probe(&self, response: &RaftResponse, run: &mut Option<u64>) {
         let Some(ResponseBody::Probe(reply)) = &response.body else { return };
         self.observed.locked().low_on_space = reply.low_on_space;
+        self.observed.locked().rejects_records = reply.rejects_records;
         self.observed.locked().clock_in_doubt = reply.clock_in_doubt;
         let before = self.clock();
         let clock = (reply.clock_ms > 0).then(|| (Timestamp(reply.clock_ms), Instant::now()));

@@ -224,6 +224,11 @@ impl Peers {
         self.live_and(Peer::is_low_on_space)
     }
 
+    /// Returns the live peers whose disk takes no replicated records.
+    pub(crate) fn rejecting_records(&self) -> BTreeSet<NodeId> {
+        self.live_and(Peer::rejects_records)
+    }
+
     /// Returns the live peers that should not lead, because they reported a storage problem or a
     /// clock that may be wrong.
     pub(crate) fn unfit_to_lead(&self) -> BTreeSet<NodeId> {

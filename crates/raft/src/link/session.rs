@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
 
 use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
@@ -13,7 +12,7 @@ use tidelog_proto::v1::{
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -23,8 +22,7 @@ use super::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_TARGET, REQUESTS_PE
 /// The maximum number of request messages queued for HTTP/2.
 const MESSAGES_AHEAD: usize = 2;
 
-/// How long the peer may take to accept a stream.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+
 
 /// The stream has closed. The caller should retry on the next connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -85,9 +83,7 @@ impl Session {
         let _ = messages.try_send(first);
 
         let exchange = EXCHANGE.call(channel, ReceiverStream::new(outgoing), MESSAGE_BYTES_MAX);
-        let responses = timeout(OPEN_TIMEOUT, exchange).await.map_err(|_| {
-            tonic::Status::deadline_exceeded("timed out while opening a Raft stream to the peer")
-        })??;
+        let responses = exchange.await?;
 
         let session = Arc::new(Self {
             queue,

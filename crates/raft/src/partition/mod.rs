@@ -33,6 +33,7 @@ use self::sequencing::requests::{
 use self::settings::PartitionConfig;
 use self::watermarks::Watermarks;
 use crate::environment::executor::Executor;
+use crate::link::peers::Peers;
 use crate::replica::handle::replica_methods;
 use crate::replica::{Rejected, Replica};
 use crate::store::disk_space::DiskSpace;
@@ -146,6 +147,21 @@ impl Partition {
         self.enqueue_as(AppendKind::At(base_offset), batch, info, Box::new(reservation))
     }
 
+    /// Whether this replica can take a write now: it is a ready leader, its disk takes records, and
+    /// so do the disks of a quorum of voters that are up.
+    #[must_use]
+    pub fn is_writable(&self) -> bool {
+        self.replica.can_commit(Peers::rejecting_records) && self.check_disk().is_ok()
+    }
+
+    fn check_disk(&self) -> Result<(), ProposeError> {
+        match *self.space.borrow() {
+            DiskSpace::Hangs => Err(ProposeError::DiskHangs),
+            DiskSpace::Enough if !self.replica.log.waits_for_space() => Ok(()),
+            _ => Err(ProposeError::StorageFull),
+        }
+    }
+
     fn enqueue_as(
         &self,
         kind: AppendKind,
@@ -153,12 +169,9 @@ impl Partition {
         info: Info,
         reservation: Box<dyn fmt::Debug + Send>,
     ) -> Result<PendingAppend, ProposeError> {
-        match *self.space.borrow() {
-            DiskSpace::Hangs => return Err(ProposeError::DiskHangs),
-            space if space > DiskSpace::Enough => return Err(ProposeError::StorageFull),
-            _ if self.replica.log.waits_for_space() => return Err(ProposeError::StorageFull),
-            _ if self.cache.is_overrun() => return Err(ProposeError::Overloaded),
-            _ => {}
+        self.check_disk()?;
+        if self.cache.is_overrun() {
+            return Err(ProposeError::Overloaded);
         }
         let (reply, outcome) = oneshot::channel();
         let reply = Reply { outcome: reply, reservation };

@@ -24,13 +24,13 @@ pub(crate) mod quiescence;
 mod read_index;
 pub(crate) mod reconfigure;
 pub(crate) mod status;
-mod torn_tail;
+pub(crate) mod torn_tail;
 pub(crate) mod transfer;
 mod unsafe_recovery;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -47,6 +47,7 @@ use self::leadership::{Leadership, Timers, failure, track_leadership};
 use self::metrics::latest;
 use self::quiescence::Quiescence;
 use self::read_index::Rounds;
+use self::torn_tail::TornTailWait;
 use self::transfer::ask_successor;
 use crate::config::TypeConfig;
 use crate::link::heartbeat_tracker::HeartbeatTracker;
@@ -80,6 +81,7 @@ pub(crate) struct Replica {
     /// Restricts voting and campaigning while this replica may be missing entries that it once
     /// acked.
     barrier: Arc<CatchUpBarrier>,
+    torn_tail_wait: Arc<Mutex<Option<TornTailWait>>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// Whether the replica is quiesced (idle, with its heartbeats and timers stopped).
     pub(crate) quiescence: Arc<Quiescence>,
@@ -148,6 +150,7 @@ impl Replica {
             raft,
             log,
             barrier,
+            torn_tail_wait: Arc::default(),
             leadership,
             quiescence,
             rejections,
@@ -191,6 +194,14 @@ impl Replica {
         let metrics = self.metrics();
         let configs = metrics.membership_config.membership().get_joint_config();
         configs.iter().all(|voters| voters.difference(lost).count() * 2 > voters.len())
+    }
+
+    /// Whether this replica is a ready leader, and the voters that are up and not `unable` to store
+    /// an entry form a quorum.
+    pub(crate) fn can_commit(&self, unable: impl FnOnce(&Peers) -> BTreeSet<NodeId>) -> bool {
+        let peers = &self.failover.peers;
+        let is_ready = self.leadership.borrow().ready;
+        is_ready && self.has_majority(&(&(&self.voters() - &peers.live()) | &unable(peers)))
     }
 
     /// Resets the replication backoff for `node`, which is reachable again.

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::errors::Fatal;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, NodeId};
 
 use super::Replica;
 use super::leadership::Leadership;
+use super::torn_tail::TornTailWait;
 use crate::config::{LogId, position};
 
 /// A replica's Raft state, for diagnostics.
@@ -37,6 +39,8 @@ pub struct RaftStatus {
     /// The last acked entry that this replica's disk has lost. Its votes are restricted until it
     /// has the entry again.
     pub lost: Option<LogIndex>,
+    /// Set while this replica blocks an election because it has discarded a torn tail.
+    pub torn_tail_wait: Option<TornTailWait>,
     /// The failure that stopped openraft. `None` while it runs and after a clean shutdown.
     pub stopped: Option<String>,
 }
@@ -62,6 +66,7 @@ impl Replica {
             matched: matched.map(|(node, id)| (*node, at(id).map(|at| at.index))).collect(),
             silent,
             lost: self.barrier.lost(&self.log),
+            torn_tail_wait: self.torn_tail_wait.locked().clone(),
             stopped: metrics
                 .running_state
                 .err()

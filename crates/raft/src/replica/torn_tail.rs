@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -53,6 +54,17 @@ pub(crate) const fn initial_requirement(term: Term) -> LogPosition {
     LogPosition { term: Term(term.0 + 1), index: LogIndex::ZERO }
 }
 
+/// A wait that keeps a Raft group without a leader: a replica has discarded a torn tail, and only
+/// voters that don't respond can tell whether it held a committed entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TornTailWait {
+    /// The voters that don't respond.
+    pub absent: Vec<NodeId>,
+    /// The time until the replica gives up and votes again.
+    pub remaining: Duration,
+}
+
 /// What another voter reported about its log and its role.
 #[derive(Clone, Copy, Debug)]
 struct Report {
@@ -72,6 +84,7 @@ impl Replica {
             _ = closing.wait_for(|closing| *closing) => None,
             verified = self.reach_required_position(term) => verified,
         };
+        *self.torn_tail_wait.locked() = None;
         if verified.is_none() {
             return;
         }
@@ -94,7 +107,8 @@ impl Replica {
     async fn reach_required_position(&self, term: Term) -> Option<()> {
         let timeout = Duration::from_millis(self.raft.config().election_timeout_max);
         let wait_max = timeout * WAIT_ELECTION_TIMEOUTS;
-        let (mut reports, mut blocked_since) = (BTreeMap::new(), None);
+        let mut reports = BTreeMap::new();
+        let mut blocked_since: Option<Instant> = None;
         let mut pause = POLL_PAUSE_MIN;
         loop {
             let configs = self.voter_configs().await?;
@@ -109,11 +123,13 @@ impl Replica {
                 info!(group = %self.group, "no committed entry is missing after discarding the incomplete write at the end of the log");
                 return Some(());
             };
-            if !blocks_election(self.me, &configs, &responses, required) {
-                blocked_since = None;
-            } else if blocked_since.get_or_insert_with(Instant::now).elapsed() >= wait_max {
-                let silent = others.iter().filter(|voter| !responses.contains_key(voter));
-                let unreachable: Vec<u32> = silent.map(|voter| voter.broker.0).collect();
+            let is_blocked = blocks_election(self.me, &configs, &responses, required);
+            blocked_since = is_blocked.then(|| blocked_since.unwrap_or_else(Instant::now));
+            let waited = blocked_since.map(|since| since.elapsed());
+            others.retain(|voter| !responses.contains_key(voter));
+            self.publish_wait(&others, waited, wait_max);
+            if waited >= Some(wait_max) {
+                let unreachable: Vec<u32> = others.iter().map(|voter| voter.broker.0).collect();
                 warn!(
                     group = %self.group, ?unreachable, waited = ?wait_max,
                     "this replica discarded an incomplete write (a torn tail) at the end of its \
@@ -128,6 +144,23 @@ impl Replica {
             sleep(pause).await;
             pause = (pause * 2).min(POLL_PAUSE_MAX);
         }
+    }
+
+    /// Shows the wait in the replica's status. `waited` is `None` unless it blocks an election.
+    fn publish_wait(&self, absent: &BTreeSet<NodeId>, waited: Option<Duration>, limit: Duration) {
+        let wait = |waited| {
+            let absent = Vec::from_iter(absent.iter().copied());
+            #[cfg(tidelog_faults)]
+            tidelog_types::recovery_events::record(
+                tidelog_types::recovery_events::Event::TornTailWait {
+                    group: self.group,
+                    absent: absent.clone(),
+                    waited,
+                },
+            );
+            TornTailWait { absent, remaining: limit.saturating_sub(waited) }
+        };
+        *self.torn_tail_wait.locked() = waited.map(wait);
     }
 
     /// Returns the voters: one set, or two during a membership change. It queries openraft

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::Client;
-use tidelog_client::admin::{Health, HealthStatus};
+use tidelog_client::admin::{self, Health, HealthStatus};
 use tidelog_types::{BrokerId, Timestamp, TopicPartition};
 use tokio::time::{sleep, timeout};
 
@@ -53,6 +53,7 @@ pub(crate) struct HealthView {
     low_on_space: Vec<u32>,
     clocks_off: Vec<u32>,
     one_way_links: Vec<OneWayLink>,
+    awaited_brokers: Vec<AwaitedBroker>,
     partitions: u32,
     leaderless_count: u32,
     under_replicated_count: u32,
@@ -67,6 +68,15 @@ pub(crate) struct HealthView {
 struct OneWayLink {
     from: u32,
     to: u32,
+}
+
+/// A broker that Raft groups wait for after a torn tail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+struct AwaitedBroker {
+    broker: u32,
+    raft_groups: u32,
+    /// The time until the last wait times out.
+    remaining_ms: u64,
 }
 
 pub(super) async fn run(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure> {
@@ -149,6 +159,7 @@ impl From<Health> for HealthView {
             one_way_links: links
                 .map(|link| OneWayLink { from: link.from.0, to: link.to.0 })
                 .collect(),
+            awaited_brokers: health.awaited_brokers.iter().map(AwaitedBroker::from).collect(),
             partitions: health.partitions,
             leaderless_count: health.leaderless_count,
             under_replicated_count: health.under_replicated_count,
@@ -170,6 +181,7 @@ impl HealthView {
             answered_by: None,
             warnings: Vec::new(),
             outages: view.outages.iter().map(Outage::without_timers).collect(),
+            awaited_brokers: Vec::new(),
             ..view.clone()
         };
         without_timers(self) == without_timers(other)
@@ -198,7 +210,26 @@ impl HealthView {
         let page = self.one_way_links.iter().fold(page, |page, link| page.sentence(link.line()));
         let outages = self.outages.iter().map(|it| it.line(self.rebuild_after_ms, now, zone));
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
-        outages.chain(warnings).fold(page, Page::sentence)
+        let awaited = self.awaited_brokers.iter().map(|awaited| awaited.line());
+        awaited.chain(outages).chain(warnings).fold(page, Page::sentence)
+    }
+}
+
+impl From<&admin::AwaitedBroker> for AwaitedBroker {
+    fn from(awaited: &admin::AwaitedBroker) -> Self {
+        let remaining_ms = awaited.remaining.as_millis() as u64;
+        Self { broker: awaited.broker.0, raft_groups: awaited.raft_groups, remaining_ms }
+    }
+}
+
+impl AwaitedBroker {
+    fn line(self) -> String {
+        format!(
+            "broker {} may hold the only copy of a write that another broker discarded after a \
+             crash: start it within {}s, or writes resume without it",
+            self.broker,
+            self.remaining_ms / 1_000
+        )
     }
 }
 

@@ -1,23 +1,29 @@
 //! `ClusterHealth`: the health of the cluster as this broker sees it.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use tidelog_proto::v1::{
-    ClusterHealthRequest, ClusterHealthResponse, Error, HealthStatus, OneWayLink, TopicPartition,
+    AwaitedBroker, ClusterHealthRequest, ClusterHealthResponse, Error, HealthStatus, OneWayLink, TopicPartition,
 };
-use tidelog_raft::Role;
 use tidelog_state::metadata::Partition;
 use tidelog_types::{BrokerId, NodeId, PartitionId, RaftGroupId};
 use tokio::task::yield_now;
+use tokio::time::sleep;
 
 use crate::api::Session;
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::core::Phase;
+use crate::replicas::availability::Availability;
 use crate::{Tls, limits};
 
 /// A follower that lags by more log entries than this makes its partition under-replicated.
 const LAG_ENTRIES_MAX: u64 = 10_000;
+
+/// The delay before the brokers are asked again about Raft groups that seem to be offline. A
+/// leadership transfer takes less, and so does not count as an outage.
+const RECHECK_DELAY: Duration = Duration::from_millis(200);
 
 /// How many partitions are checked before yielding to other tasks.
 const PARTITIONS_PER_YIELD: u32 = 256;
@@ -64,15 +70,50 @@ impl Session {
                 unavailable("the cluster is forming".to_owned())
             }
             Phase::Running(cluster) => {
-                let health = with_tls_problems(health_of(&cluster).await, &self.core.tls);
+                let offline = self.find_offline(&cluster).await;
+                let health = with_tls_problems(health_of(&cluster, offline).await, &self.core.tls);
                 let warnings = self.core.security_warnings();
                 ClusterHealthResponse { warnings, ..self.with_outages(&cluster, health).await }
             }
         })
     }
+
+    async fn find_offline(&self, cluster: &Cluster) -> Offline {
+        let machine = cluster.machine();
+        let partitions = machine.live_partitions().map(|(group, _)| group);
+        let all = Offline { groups: partitions.chain([RaftGroupId::METADATA]).collect(), awaited: vec![] };
+        // Another broker forwards this call only to learn about rebuilds, and cannot wait long.
+        if !self.may_forward() {
+            return all.without_writable(cluster, &Availability::local(cluster).await);
+        }
+        let offline = all.without_writable(cluster, &Availability::survey(cluster).await);
+        if offline.groups.is_empty() {
+            return offline;
+        }
+        sleep(RECHECK_DELAY).await;
+        offline.without_writable(cluster, &Availability::survey(cluster).await)
+    }
 }
 
-async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
+/// The Raft groups that cannot take a write, and the brokers that some of them wait for.
+struct Offline {
+    groups: BTreeSet<RaftGroupId>,
+    awaited: Vec<AwaitedBroker>,
+}
+
+impl Offline {
+    fn without_writable(mut self, cluster: &Cluster, availability: &Availability) -> Self {
+        let leader = |group| match group {
+            RaftGroupId::METADATA => cluster.controller(),
+            _ => cluster.leader_of(group).map(|(leader, _)| leader),
+        };
+        let leader = |group| leader(group).map(|node| node.broker);
+        self.groups.retain(|group| !availability.is_writable(*group, leader(*group)));
+        Self { awaited: availability.awaited_brokers(), ..self }
+    }
+}
+
+async fn health_of(cluster: &Cluster, offline: Offline) -> ClusterHealthResponse {
     let machine = cluster.machine();
     let live = cluster.live_brokers();
     let dead: Vec<_> =
@@ -87,7 +128,7 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
             }
             let number = number as u32;
             let group = RaftGroupId::new(topic.id, PartitionId(number));
-            if !has_leader(cluster, &live, group) {
+            if offline.groups.contains(&group) {
                 leaderless.add(topic.name.as_str(), number);
             }
             if is_under_replicated(cluster, &live, group, partition) {
@@ -97,7 +138,8 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
     }
     let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|node| node.broker.0).collect::<Vec<_>>();
     let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.skewed_clocks()));
-    let controller = cluster.controller().filter(|node| live.contains(&node.broker));
+    let has_controller = !offline.groups.contains(&RaftGroupId::METADATA);
+    let controller = cluster.controller().filter(|node| has_controller && live.contains(&node.broker));
     let links = cluster.node.one_way_links().into_iter();
     let one_way: Vec<_> =
         links.map(|it| OneWayLink { from_broker_id: it.from.0, to_broker_id: it.to.0 }).collect();
@@ -114,7 +156,7 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
         status: status.into(),
         summary: format!(
             "{} of {brokers} brokers are alive; {partitions} partitions: {} offline, {} \
-             under-replicated{}{}{}{}",
+             under-replicated{}{}{}{}{}",
             brokers - dead.len(),
             leaderless.count,
             under.count,
@@ -129,6 +171,7 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
                 off => format!("; {off} brokers have clock skew"),
             },
             summarize_links(&one_way),
+            summarize_waits(&offline.awaited),
             if controller.is_none() { "; the metadata Raft group has no leader" } else { "" }
         ),
         broker_id: cluster.me.broker.0,
@@ -142,6 +185,7 @@ async fn health_of(cluster: &Cluster) -> ClusterHealthResponse {
         low_on_space_broker_ids: low,
         clock_off_broker_ids: off,
         one_way_links: one_way,
+        awaited_brokers: offline.awaited,
         ..ClusterHealthResponse::default()
     }
 }
@@ -172,14 +216,13 @@ fn summarize_links(links: &[OneWayLink]) -> String {
     }
 }
 
-fn has_leader(cluster: &Cluster, live: &BTreeSet<BrokerId>, group: RaftGroupId) -> bool {
-    let here = cluster.hosted.find(group).and_then(|replica| replica.leadership());
-    // If the local replica is the leader, rely on its own status: it knows whether it still has a
-    // quorum.
-    if let Some(now) = here.filter(|now| now.role == Role::Leader) {
-        return now.ready;
-    }
-    cluster.leader_of(group).is_some_and(|(leader, _)| live.contains(&leader.broker))
+/// The part of the summary that names the brokers that replicas wait for after a torn tail.
+fn summarize_waits(awaited: &[AwaitedBroker]) -> String {
+    let describe = |AwaitedBroker { broker_id, raft_groups, .. }: &AwaitedBroker| match raft_groups {
+        1 => format!("; 1 Raft group with a torn tail waits for broker {broker_id}"),
+        _ => format!("; {raft_groups} Raft groups with a torn tail wait for broker {broker_id}"),
+    };
+    awaited.iter().map(describe).collect()
 }
 
 /// Whether a partition is under-replicated: one of its brokers is down, its local replica is out of

@@ -82,6 +82,10 @@ impl Node {
     ) -> Result<RepairStats, RepairError> {
         let shared = &self.shared;
         let _guard = RepairGuard::take(shared, group)?;
+        #[cfg(tidelog_faults)]
+        tidelog_types::recovery_events::record(
+            tidelog_types::recovery_events::Event::RepairAttempt { node: self.id(), group },
+        );
         let env = self.log_env();
         if shared.blocking(move || Log::is_behind(&env, group)).await?? {
             return self.catch_up(group, voters).await;

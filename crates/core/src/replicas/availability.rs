@@ -1,0 +1,172 @@
+//! Finds out which Raft groups can take a write.
+//!
+//! Only a leader knows that. The metadata and the followers keep naming a leader that has restarted
+//! or lost its quorum. So each broker reports the Raft groups that it can write to, and a Raft
+//! group that no broker reports is offline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tidelog_proto::v1::{
+    AwaitedBroker, ReportAvailabilityRequest, ReportAvailabilityResponse, TornTailWait,
+};
+use tidelog_raft::RaftStatus;
+use tidelog_types::{BrokerId, RaftGroupId};
+use tokio::task::yield_now;
+use tracing::debug;
+
+use super::hosted::Replica;
+use crate::cluster::Cluster;
+
+/// How long another broker may take to report. It is short because health checks must also work
+/// when brokers hang.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How many replicas are checked before yielding to other tasks.
+const REPLICAS_PER_YIELD: usize = 256;
+
+/// The combined reports of several brokers.
+#[derive(Debug, Default)]
+pub(crate) struct Availability {
+    writable: BTreeSet<RaftGroupId>,
+    /// The live brokers that have not reported, because they are slow or run an earlier release.
+    unknown: BTreeSet<BrokerId>,
+    waits: BTreeMap<RaftGroupId, TornTailWait>,
+}
+
+impl Availability {
+    /// Collects this broker's report alone.
+    pub(crate) async fn local(cluster: &Cluster) -> Self {
+        let mut availability = Self { unknown: cluster.live_brokers(), ..Self::default() };
+        availability.add(cluster.me.broker, report(cluster).await);
+        availability
+    }
+
+    /// Collects the reports of all live brokers.
+    pub(crate) async fn survey(cluster: &Cluster) -> Self {
+        let mut availability = Self::local(cluster).await;
+        let ask = async |broker: BrokerId| {
+            (broker, cluster.forward(broker, &ReportAvailabilityRequest {}, RESPONSE_TIMEOUT).await)
+        };
+        for (broker, response) in join_all(availability.unknown.clone().into_iter().map(ask)).await {
+            match response {
+                Ok(report) => availability.add(broker, report),
+                Err(err) => debug!(%broker, %err, "cannot ask a broker which partitions it serves"),
+            }
+        }
+        availability
+    }
+
+    fn add(&mut self, broker: BrokerId, report: ReportAvailabilityResponse) {
+        self.unknown.remove(&broker);
+        self.writable.extend(report.writable_groups.iter().filter_map(decode));
+        let waits = report.waits.into_iter();
+        self.waits.extend(waits.filter_map(|wait| Some((decode(&wait.group)?, wait))));
+    }
+
+    /// Whether `group` can take a write. `leader` is its last known leader, which is trusted only
+    /// if that broker is alive and has not reported.
+    pub(crate) fn is_writable(&self, group: RaftGroupId, leader: Option<BrokerId>) -> bool {
+        let is_presumed = leader.is_some_and(|leader| self.unknown.contains(&leader));
+        self.writable.contains(&group) || (is_presumed && !self.waits.contains_key(&group))
+    }
+
+    /// The brokers that Raft groups wait for after a torn tail.
+    pub(crate) fn awaited_brokers(&self) -> Vec<AwaitedBroker> {
+        let mut awaited: BTreeMap<u32, AwaitedBroker> = BTreeMap::new();
+        for wait in self.waits.values() {
+            for &broker_id in &wait.absent_broker_ids {
+                let broker = awaited.entry(broker_id).or_default();
+                broker.broker_id = broker_id;
+                broker.raft_groups += 1;
+                broker.remaining_ms = broker.remaining_ms.max(wait.remaining_ms);
+            }
+        }
+        awaited.into_values().collect()
+    }
+}
+
+/// Reports on this broker's replicas.
+pub(crate) async fn report(cluster: &Cluster) -> ReportAvailabilityResponse {
+    let mut report = ReportAvailabilityResponse::default();
+    if cluster.metadata.is_writable() {
+        report.writable_groups.push(encode(RaftGroupId::METADATA));
+    }
+    report.waits.extend(wait(RaftGroupId::METADATA, cluster.metadata.raft_status()));
+    for replicas in cluster.hosted.all().chunks(REPLICAS_PER_YIELD) {
+        replicas.iter().for_each(|replica| add_replica(&mut report, replica));
+        yield_now().await;
+    }
+    report
+}
+
+fn add_replica(report: &mut ReportAvailabilityResponse, replica: &Replica) {
+    if replica.is_writable() {
+        report.writable_groups.push(encode(replica.group));
+    } else {
+        report.waits.extend(replica.raft_status().and_then(|status| wait(replica.group, status)));
+    }
+}
+
+fn wait(group: RaftGroupId, status: RaftStatus) -> Option<TornTailWait> {
+    let wait = status.torn_tail_wait?;
+    Some(TornTailWait {
+        group: encode(group),
+        absent_broker_ids: wait.absent.iter().map(|node| node.broker.0).collect(),
+        remaining_ms: wait.remaining.as_millis() as u64,
+    })
+}
+
+fn encode(group: RaftGroupId) -> Bytes {
+    Bytes::copy_from_slice(&group.to_bytes())
+}
+
+fn decode(bytes: &Bytes) -> Option<RaftGroupId> {
+    bytes[..].try_into().ok().map(RaftGroupId::from_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use tidelog_types::{PartitionId, TopicId};
+
+    use super::*;
+
+    fn group(partition: u32) -> RaftGroupId {
+        RaftGroupId::new(TopicId(1 << 100), PartitionId(partition))
+    }
+
+    fn waiting(partition: u32, absent: &[u32], remaining_ms: u64) -> TornTailWait {
+        TornTailWait { group: encode(group(partition)), absent_broker_ids: absent.into(), remaining_ms }
+    }
+
+    /// Brokers 1 and 2 are alive, and only broker 1 has reported.
+    fn reported(writable: u32, waits: Vec<TornTailWait>) -> Availability {
+        let unknown = [BrokerId(1), BrokerId(2)].into();
+        let mut availability = Availability { unknown, ..Availability::default() };
+        let writable_groups = vec![encode(group(writable))];
+        availability.add(BrokerId(1), ReportAvailabilityResponse { writable_groups, waits });
+        availability
+    }
+
+    #[test]
+    fn a_last_known_leader_counts_only_if_it_is_alive_and_has_not_reported() {
+        let availability = reported(0, vec![waiting(2, &[3], 1_000)]);
+        let is_writable = |partition, leader: Option<u32>| {
+            availability.is_writable(group(partition), leader.map(BrokerId))
+        };
+        assert!(is_writable(0, None) && is_writable(1, Some(2)));
+        assert!(!is_writable(1, Some(1)), "the broker no longer leads");
+        assert!(!is_writable(1, Some(3)), "the broker is down");
+        assert!(!is_writable(2, Some(2)), "a replica knows that there is no leader");
+    }
+
+    #[test]
+    fn waits_are_summed_per_absent_broker() {
+        let availability = reported(0, vec![waiting(1, &[3, 4], 9_000), waiting(2, &[3], 5_000)]);
+        let awaited = availability.awaited_brokers().into_iter();
+        let awaited = awaited.map(|one| (one.broker_id, one.raft_groups, one.remaining_ms));
+        assert_eq!(Vec::from_iter(awaited), [(3, 2, 9_000), (4, 1, 9_000)]);
+    }
+}
