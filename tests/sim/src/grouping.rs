@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::dice::Dice;
 use crate::history::{RegisterCall, Shown};
+use crate::torn_tail_wait::Needs;
 use crate::workload::{Failure, LOOK, Stage, TOPIC, now};
 
 /// The group whose offsets are used as a register.
@@ -74,7 +75,7 @@ impl Stage {
         shown: Shown,
     ) {
         self.trace.line(format_args!("register of {partition} {commit:?} shows {shown:?}"));
-        if shown == Shown::Unknown && self.is_well(invoked) {
+        if shown == Shown::Unknown && self.is_well(invoked, Needs::Group(REGISTER)) {
             let what = format!("offset {commit:?} of partition {partition} at {invoked:?}");
             self.history.violated("healed_groups_answer", what);
         }
@@ -104,7 +105,7 @@ impl Stage {
 
     /// Whether the group still has records to consume.
     pub(crate) fn workers_read_on(&self) -> bool {
-        self.reads_on(WORKERS, |history, place| history.delivered.contains(&place))
+        self.reads_on(WORKERS, Needs::Group(WORKERS), |history, place| history.delivered.contains(&place))
     }
 
     /// Whether a member that plans to leave at `until` stays. If the load ends first, it stays until
@@ -162,6 +163,7 @@ impl Stage {
 
     /// Records the final committed offsets of [`WORKERS`].
     pub(crate) async fn committed_in_the_end(&self, client: &Client) {
+        self.wait_until_well(Needs::Group(WORKERS)).await;
         for partition in (0..self.plan.partitions).map(PartitionId) {
             match committed_offset(client, WORKERS, partition).await {
                 Ok(Some(offset)) => drop(self.history.lock().committed.insert(partition, offset)),

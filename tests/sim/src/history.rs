@@ -7,6 +7,7 @@ use std::time::Duration;
 use tidelog_client::{Offset, PartitionId};
 
 use crate::figures::Figures;
+use crate::torn_tail_wait::TornTailWaits;
 use crate::transactions::Recorder;
 
 /// The position of a record in the topic.
@@ -110,6 +111,8 @@ pub(crate) struct History {
     pub(crate) changes: Changes,
     /// What the Kafka clients did.
     pub(crate) kafka: Figures,
+    /// The outages that outlasted the faults, as documented.
+    pub(crate) torn_tail_waits: TornTailWaits,
     /// The violations found so far.
     pub(crate) violations: Vec<Violation>,
 }

@@ -59,6 +59,7 @@ cfg_if::cfg_if! {
         mod viewing;
         mod votes;
         mod workload;
+        mod workloads;
 
         #[global_allocator]
         static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

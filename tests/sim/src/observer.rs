@@ -74,6 +74,7 @@ impl Observer {
         self.look_at_votes();
         let votes = std::mem::take(&mut self.votes[broker as usize - 1]);
         self.wiped = Some((broker, votes));
+        self.history.lock().torn_tail_waits.wiped = Some(BrokerId(broker));
     }
 
     /// Records that the log of `group` on `broker` was corrupted.

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use crate::dice::Dice;
 use crate::history::Ack;
 use crate::invariants::acks_are_durable_at_a_majority as durable;
+use crate::torn_tail_wait::Needs;
 use crate::workload::{DELIVERY, Failure, Stage, TOPIC, now};
 
 /// On average, one in this many acks is verified on the disks.
@@ -123,7 +124,8 @@ impl Stage {
     /// failure, and only until the cluster has recovered.
     fn failed(&self, number: u32, value: &str, invoked: Duration, err: &ProduceError) {
         self.trace.line(format_args!("producer-{number} not acked: {err}"));
-        if self.is_well(invoked) || !matches!(err.failure(), ProduceFailure::TimedOut { .. }) {
+        let is_well = self.is_well(invoked, Needs::MAIN_TOPIC);
+        if is_well || !matches!(err.failure(), ProduceFailure::TimedOut { .. }) {
             let what = format!(
                 "{value:?} at {:?}: {err}",
                 Duration::from_millis(now().as_millis() as u64)

@@ -12,6 +12,7 @@ use std::{fmt, io};
 
 use crate::figures::Figures;
 use crate::run::VOID;
+use crate::simulation::EXCUSED_WAITS;
 
 /// Seeds from `first` up to, but not including, `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +55,8 @@ impl FromStr for Seeds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Held,
+    /// Held, after a torn-tail wait had postponed some checks.
+    Excused,
     Void,
     Violated,
 }
@@ -94,13 +97,15 @@ impl Outcome {
 
     /// Prints a one-line summary and returns the exit code.
     pub(crate) fn tell(&self) -> ExitCode {
-        let (held, void) = (self.of(End::Held), self.of(End::Void));
-        let violated = self.of(End::Violated);
+        let [held, excused, void, violated] =
+            [End::Held, End::Excused, End::Void, End::Violated].map(|end| self.of(end));
         eprintln!(
-            "{} seeds of {} simulated seconds: {} held, {} void {void:?}, {} violated {violated:?}",
+            "{} seeds of {} simulated seconds: {} held, {} held after a torn-tail wait \
+             {excused:?}, {} void {void:?}, {} violated {violated:?}",
             self.ends.len(),
             self.seconds,
             held.len(),
+            excused.len(),
             void.len(),
             violated.len()
         );
@@ -112,6 +117,7 @@ impl Outcome {
         let mut figures = self.figures.clone();
         figures.count("seeds", self.ends.len() as u64);
         figures.count("seeds held", self.of(End::Held).len() as u64);
+        figures.count("seeds excused", self.of(End::Excused).len() as u64);
         figures.count("seeds void", self.of(End::Void).len() as u64);
         figures
     }
@@ -146,7 +152,9 @@ fn run_one(seed: u64, seconds: u64, flag: Option<&str>) -> (End, Figures) {
     match start(seed, seconds, flag) {
         Ok(ended) => {
             eprint!("{}", String::from_utf8_lossy(&ended.stderr));
+            let figures = Figures::read(&String::from_utf8_lossy(&ended.stdout));
             let end = match ended.status.code() {
+                Some(0) if figures.get(EXCUSED_WAITS) > Some(0) => End::Excused,
                 Some(0) => End::Held,
                 Some(code) if code == i32::from(VOID) => End::Void,
                 _ => {
@@ -154,7 +162,7 @@ fn run_one(seed: u64, seconds: u64, flag: Option<&str>) -> (End, Figures) {
                     End::Violated
                 }
             };
-            (end, Figures::read(&String::from_utf8_lossy(&ended.stdout)))
+            (end, figures)
         }
         Err(err) => {
             eprintln!("seed {seed} could not be started: {err}");

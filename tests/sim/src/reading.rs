@@ -12,6 +12,7 @@ use crate::history::Place;
 use crate::invariants::ends_never_go_back::Ends;
 use crate::invariants::readers_skip_nothing::Next;
 use crate::invariants::{one_value_per_offset, reads_are_fresh};
+use crate::torn_tail_wait::Needs;
 use crate::workload::{DELIVERY, Failure, LOOK, OPERATOR_PATIENCE, Stage, TOPIC, now};
 
 /// The timeout for fetching a single record. It may expire while faults are active.
@@ -50,7 +51,7 @@ impl Stage {
 
     /// Whether the tailing reader should continue, given its position `next`.
     pub(crate) fn follows(&self, next: &Next) -> bool {
-        self.reads_on("the reader", |_, place| next.has_passed(place))
+        self.reads_on("the reader", Needs::MAIN_TOPIC, |_, place| next.has_passed(place))
     }
 
     /// Repeatedly fetches the last acknowledged record of a random partition with a new reader. The
@@ -78,7 +79,7 @@ impl Stage {
                 Err(_) => "no answer in time".to_owned(),
             };
             self.trace.line(format_args!("glancer at {place:?}: {problem}"));
-            if self.is_well(invoked) {
+            if self.is_well(invoked, Needs::Partition(partition)) {
                 self.history
                     .violated("readers_recover", format!("glancer at {place:?}: {problem}"));
             }

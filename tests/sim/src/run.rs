@@ -24,6 +24,7 @@ use crate::range::{self, Seeds};
 use crate::report;
 use crate::simulation::{self, Verdict};
 use crate::trace::{Detail, Trace};
+use crate::workloads;
 
 /// Run a deterministic cluster simulation from a seed
 #[derive(Debug, Parser)]
@@ -45,6 +46,9 @@ struct Arguments {
     /// Like --only-queues, for conditional appends and reads by key
     #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues"])]
     only_keys: bool,
+    /// Fail unless each workload and scenario occurs in a seed that is not void
+    #[arg(long, requires = "seeds", conflicts_with_all = ["only_queues", "only_keys"])]
+    every_workload: bool,
     /// Print the plan only on a violation, and omit network and disk operations from the trace
     #[arg(long, conflicts_with = "seeds")]
     brief: bool,
@@ -89,14 +93,22 @@ pub(crate) fn main() -> ExitCode {
     let What { seed, seeds, report, canaries: _ } = arguments.what;
     match (seed, seeds, report) {
         (Some(seed), _, _) => run_seed(seed, &arguments),
-        (None, Some(seeds), _) => {
-            let flag = arguments.only_queues.then_some("--only-queues");
-            let flag = flag.or(arguments.only_keys.then_some("--only-keys"));
-            range::run(seeds, arguments.seconds, flag, jobs).tell()
-        }
+        (None, Some(seeds), _) => run_range(seeds, &arguments, jobs),
         (None, None, Some(seeds)) => report::run(seeds, arguments.seconds, jobs),
         (None, None, None) => canaries::run(arguments.seconds, jobs),
     }
+}
+
+fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
+    let flag = arguments.only_queues.then_some("--only-queues");
+    let flag = flag.or(arguments.only_keys.then_some("--only-keys"));
+    let outcome = range::run(seeds, arguments.seconds, flag, jobs);
+    let (code, missing) = (outcome.tell(), workloads::missing(&outcome.figures()));
+    if arguments.every_workload && !missing.is_empty() {
+        eprintln!("no seed of {seeds} had these workloads: {}", missing.join(", "));
+        return ExitCode::FAILURE;
+    }
+    code
 }
 
 fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {

@@ -17,9 +17,10 @@ use crate::invariants::{self, replicas_agree, rot_is_found};
 use crate::observer::Observer;
 use crate::plan::Plan;
 use crate::recovering::WorstDay;
-use crate::torn_tail_wait;
+use crate::torn_tail_wait::TornTailWaits;
 use crate::trace::Trace;
 use crate::workload::Stage;
+use crate::workloads;
 
 /// The simulation step: how far each host advances before the next one runs and messages are
 /// delivered. Timers within a step still fire in order, to the millisecond. Halving the step would
@@ -43,6 +44,9 @@ const KEY_VERSIONS_MIN: u64 = 100;
 
 /// A run with fewer faults is void.
 const FAULTS_MIN: u32 = 3;
+
+/// The counter of Raft groups whose torn-tail wait postponed a check.
+pub(crate) const EXCUSED_WAITS: &str = "excused waits";
 
 /// The statistics of a run.
 #[derive(Clone, Debug, Default)]
@@ -71,8 +75,10 @@ pub(crate) struct Report {
     queues: Figures,
     /// What the clients of the versioned topic did.
     keys: Figures,
-    /// Whether a replica with a torn tail was still waiting for an absent replica after healing.
-    waited_with_torn_tail: bool,
+    /// The Raft groups in which a torn tail still blocked an election after healing.
+    excused_waits: u64,
+    /// The optional workloads and scenarios of the run.
+    workloads: Vec<&'static str>,
     has_only_keys: bool,
     simulated: Duration,
 }
@@ -80,9 +86,6 @@ pub(crate) struct Report {
 impl Report {
     /// Returns why the run is void (inconclusive), if it is.
     pub(crate) fn void(&self) -> Option<String> {
-        if self.waited_with_torn_tail {
-            return Some("a replica with a torn tail waited for an absent replica".to_owned());
-        }
         let fired: u32 = self.fired.values().sum();
         let why = |few: bool, what: &str| few.then(|| format!("too few {what}"));
         let has_few_acks = match self.has_only_keys {
@@ -122,6 +125,10 @@ impl Report {
         ] {
             figures.count(what, count as u64);
         }
+        figures.count(EXCUSED_WAITS, self.excused_waits);
+        for workload in self.workloads.iter().filter(|_| self.void().is_none()) {
+            figures.count(format!("workload {workload}"), 1);
+        }
         for (kind, times) in &self.fired {
             figures.count(format!("fault {kind:?}"), u64::from(*times));
         }
@@ -153,6 +160,9 @@ impl fmt::Display for Report {
             write!(f, ", {joined} of {to_join} brokers joined, {drained} of {to_leave} drained")?;
             write!(f, " ({called_off} times called off), {removed} removed")?;
         }
+        if self.excused_waits > 0 {
+            write!(f, ", {} Raft groups waited after a torn tail", self.excused_waits)?;
+        }
         let day = if *worst_days > 0 { " and the worst day" } else { "" };
         write!(f, "{day} in {simulated:?}")
     }
@@ -176,6 +186,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         .max_message_latency(Duration::from_millis(plan.latency_ms_max))
         .tcp_capacity(4096)
         .build();
+    TornTailWaits::listen(history.clone(), plan.heal);
     let storms = Storms::default();
     let mut machines = Machine::all(plan, &mut sim, &storms, trace);
     let stage = Stage {
@@ -228,17 +239,11 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         queues: history.queues.clone(),
         keys: history.keys.clone(),
         has_only_keys: plan.has_only_keys,
-        waited_with_torn_tail: trace.look(|text| {
-            (plan.wipes() || torn_tail_wait::blocked_a_repair(plan.heal, text))
-                && torn_tail_wait::outlasted(plan.heal, text)
-        }),
+        excused_waits: history.torn_tail_waits.count(),
+        workloads: workloads::of(plan),
         simulated: sim.elapsed(),
     };
-    let mut violations = invariants::check(&history, trace);
-    if report.waited_with_torn_tail {
-        violations.retain(|found| !torn_tail_wait::AVAILABILITY.contains(&found.invariant));
-    }
-    Verdict { violations, report }
+    Verdict { violations: invariants::check(&history, trace), report }
 }
 
 /// Adds all clients on a single host. The simulation polls every host in every step, so a host per
@@ -248,6 +253,7 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
     sim.client(CLIENTS, async move {
         let mut clients = JoinSet::new();
         clients.spawn_local(stage.clone().operate());
+        clients.spawn_local(stage.clone().name_waiting_topics());
         let kafka = stage.plan.kafka;
         match kafka {
             Some(roles) if roles.tails => clients.spawn_local(stage.clone().read_with_kafka()),

@@ -21,6 +21,7 @@ use crate::roster::Roster;
 use crate::transactions::{ACCOUNTS, COPIES};
 use crate::trimming::LEDGER;
 use crate::viewing::VIEW;
+use crate::torn_tail_wait::Needs;
 use crate::workload::{Failure, OPERATOR_PATIENCE, Stage, TOPIC, now};
 
 /// The time limit, after faults end, for all leaving brokers to be removed.
@@ -113,7 +114,7 @@ impl Stage {
                 },
             };
             self.trace.line(format_args!("steward {id}: {told}"));
-            if now() >= self.plan.heal + LEAVES_WITHIN {
+            if now() >= self.healed_at(Needs::Everything) + LEAVES_WITHIN {
                 return Err(format!("broker {id}: {told}, of {said:?}"));
             }
             sleep(dice.ms(50..400)).await;
@@ -176,7 +177,8 @@ impl Stage {
     /// Waits until all partitions are fully replicated and nothing refers to a removed broker.
     async fn is_settled(&self, admin: &Admin, roster: &Roster) -> Result<(), String> {
         let left: BTreeSet<u32> = roster.left(self.plan.brokers).collect();
-        let deadline = now() + SETTLES_WITHIN;
+        let begun = now();
+        let deadline = || begun.max(self.healed_at(Needs::Everything)) + SETTLES_WITHIN;
         loop {
             let found = match timeout(SETTLES_WITHIN, self.seen(admin, roster)).await {
                 Ok(Ok(seen)) => the_removed_hold_nothing::check(&left, &seen),
@@ -189,7 +191,7 @@ impl Stage {
                     self.history.lock().changes.joined.extend(joined);
                     return Ok(());
                 }
-                Err(what) if now() >= deadline => return Err(what),
+                Err(what) if now() >= deadline() => return Err(what),
                 Err(what) => self.trace.line(format_args!("steward not settled: {what}")),
             }
             sleep(Duration::from_millis(500)).await;

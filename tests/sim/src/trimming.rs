@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use crate::dice::Dice;
 use crate::invariants::ends_never_go_back::Ends;
 use crate::invariants::trims_spare_the_rest::{self as spared, Acked};
+use crate::torn_tail_wait::Needs;
 use crate::workload::{DELIVERY, Failure, OPERATOR_PATIENCE, Stage, now};
 
 /// The trimmed topic, which has one partition.
@@ -58,6 +59,7 @@ impl Stage {
                 sleep(dice.ms(20..300)).await;
             }
         }
+        self.wait_until_well(Needs::Topics(&[LEDGER])).await;
         match timeout(READ_WITHIN, read_ledger(&client)).await {
             Ok(Ok(read)) => {
                 let Known { acked, start, trimmed, .. } = &known;

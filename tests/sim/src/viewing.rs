@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::dice::Dice;
 use crate::invariants::views_hold_the_newest::{self as newest, Known, Seen};
+use crate::torn_tail_wait::Needs;
 use crate::workload::{DELIVERY, Failure, LOOK, Stage, now};
 
 /// The compacted topic, which has one partition.
@@ -51,6 +52,7 @@ impl Stage {
                 sleep(dice.ms(20..120)).await;
             }
         }
+        self.wait_until_well(Needs::Topics(&[VIEW])).await;
         let read = timeout(READ_WITHIN, read_view(&client)).await;
         match read {
             Ok(Ok(seen)) => {

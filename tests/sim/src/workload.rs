@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::{join_all, try_join};
 use tidelog_client::admin::{
     Admin, BrokerDescription, NewTopic, PartitionDescription, PartitionMove, TopicDescription,
 };
 use tidelog_client::{
-    BrokerId, Client, PartitionId, Position, Record, TopicName, TopicPartition, Until,
+    BrokerId, Client, PartitionId, Position, Producer, Record, TopicName, TopicPartition, Until,
 };
 use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
@@ -23,6 +24,7 @@ use crate::history::{Ack, History, Place, Shared};
 use crate::network::HostNetwork;
 use crate::plan::Plan;
 use crate::surroundings;
+use crate::torn_tail_wait::Needs;
 use crate::trace::Trace;
 
 /// The main topic.
@@ -100,9 +102,26 @@ impl Stage {
         ids.filter(|(id, _)| !removed.contains_key(id)).collect()
     }
 
+    /// When the faults ended for the needed Raft groups. A torn-tail wait postpones that.
+    pub(crate) fn healed_at(&self, needs: Needs) -> Duration {
+        self.history.lock().torn_tail_waits.last_seen(needs).unwrap_or(self.plan.heal)
+    }
+
+    /// When the grace period of the needed Raft groups ends.
+    pub(crate) fn well_at(&self, needs: Needs) -> Duration {
+        self.healed_at(needs) + RECOVERED_AFTER
+    }
+
     /// Whether a request sent at `invoked` must succeed, because the grace period is over.
-    pub(crate) fn is_well(&self, invoked: Duration) -> bool {
-        invoked > self.plan.heal + RECOVERED_AFTER
+    pub(crate) fn is_well(&self, invoked: Duration, needs: Needs) -> bool {
+        invoked > self.well_at(needs)
+    }
+
+    /// Waits until the grace period of the needed Raft groups is over.
+    pub(crate) async fn wait_until_well(&self, needs: Needs) {
+        while now() < self.well_at(needs) {
+            sleep(self.well_at(needs) - now()).await;
+        }
     }
 
     /// Whether `reader` should continue: while the load runs, and then until `has_read` holds for
@@ -110,6 +129,7 @@ impl Stage {
     pub(crate) fn reads_on(
         &self,
         reader: &str,
+        needs: Needs,
         has_read: impl Fn(&History, Place) -> bool,
     ) -> bool {
         if now() < self.plan.end {
@@ -121,7 +141,7 @@ impl Stage {
             acked.find(|place| !has_read(&history, *place))
         };
         let Some((partition, offset)) = missed else { return false };
-        if now() < self.plan.end + CATCHES_UP_WITHIN {
+        if now() < self.plan.end.max(self.well_at(needs)) + CATCHES_UP_WITHIN {
             return true;
         }
         let what = format!("{reader} has not come to offset {offset} of partition {partition}");
@@ -157,12 +177,13 @@ impl Stage {
         }
         // Give the restarted brokers time to start.
         sleep(STARTS_WITHIN).await;
-        self.write_everywhere(&client, WRITES_WITHIN).await?;
-        self.change_metadata(&client.admin()).await?;
+        let admin = client.admin();
+        try_join(self.write_everywhere(&client, WRITES_WITHIN), self.change_metadata(&admin)).await?;
         // With membership changes, `steward` runs a stricter check instead.
         if self.plan.moves && self.plan.roster.is_none() {
-            self.drains_end(&client.admin()).await;
-            self.replicas_settle(&client.admin()).await;
+            self.wait_until_well(Needs::Everything).await;
+            self.drains_end(&admin).await;
+            self.replicas_settle(&admin).await;
         }
         let members = if self.plan.groups { MEMBERS } else { 0 };
         while self.done.load(Ordering::Relaxed) < self.plan.producers + members {
@@ -370,32 +391,43 @@ impl Stage {
         client: &Client,
         within: Duration,
     ) -> Result<(), Failure> {
+        self.wait_until_well(Needs::Metadata).await;
         let producer = client.producer().delivery_timeout(DELIVERY).build().await?;
         // Use a large id, which cannot collide with those of the workload's producers.
         let id = u64::MAX - now().as_millis() as u64;
-        for partition in 0..self.plan.partitions {
-            let value = format!("healed-{partition}-{}", now().as_millis());
-            self.history.lock().sent.insert(value.clone());
-            let record = Record::to(TOPIC).value(value.clone()).partition(PartitionId(partition));
-            let invoked = now();
-            let sent = producer.send(record).await;
-            let (completed, took) = (now(), now() - invoked);
-            if let Ok(at) = &sent {
-                let place = (at.partition, at.offset);
-                let ack = Ack { value, producer: id, place, invoked, completed };
-                self.history.lock().ack(ack);
-            }
-            if sent.is_err() || took > within {
-                let what = format!("partition {partition} after {took:?}: {sent:?}");
-                self.history.violated("healed_partitions_take_writes", what);
-            }
-        }
+        let write = |partition| self.write_in_time(&producer, id, PartitionId(partition), within);
+        join_all((0..self.plan.partitions).map(write)).await;
         Ok(())
+    }
+
+    async fn write_in_time(
+        &self,
+        producer: &Producer,
+        id: u64,
+        partition: PartitionId,
+        within: Duration,
+    ) {
+        self.wait_until_well(Needs::Partition(partition)).await;
+        let value = format!("healed-{partition}-{}", now().as_millis());
+        self.history.lock().sent.insert(value.clone());
+        let record = Record::to(TOPIC).value(value.clone()).partition(partition);
+        let invoked = now();
+        let sent = producer.send(record).await;
+        let (completed, took) = (now(), now() - invoked);
+        if let Ok(at) = &sent {
+            let place = (at.partition, at.offset);
+            self.history.lock().ack(Ack { value, producer: id, place, invoked, completed });
+        }
+        if sent.is_err() || took > within {
+            let what = format!("partition {partition} after {took:?}: {sent:?}");
+            self.history.violated("healed_partitions_take_writes", what);
+        }
     }
 
     /// Checks that the metadata accepts a write too. Partitions can keep working without it, which
     /// would hide a failure.
     async fn change_metadata(&self, admin: &Admin) -> Result<(), Failure> {
+        self.wait_until_well(Needs::Metadata).await;
         let for_ever = ("retention.ms".to_owned(), Some("-1".to_owned()));
         if let Err(err) = admin.alter_configs(&TOPIC.parse()?, [for_ever]).await {
             self.history.violated("healed_metadata_take_writes", err.to_string());

@@ -21,6 +21,7 @@ use super::client::{BACKOFF, Client, Leader, REQUEST_TIMEOUT};
 use crate::dice::Dice;
 use crate::history::Ack;
 use crate::surroundings::SimClock;
+use crate::torn_tail_wait::Needs;
 use crate::workload::{DELIVERY, Failure, Stage, TOPIC, now};
 
 /// The most unresolved batches per partition, as with `max.in.flight.requests.per.connection`.
@@ -251,7 +252,7 @@ impl<'a> Producer<'a> {
     /// Gives up on the batches without an ack. Their sequence numbers may or may not be used, so the
     /// producer bumps its own epoch and starts again from 0 (KIP-360).
     fn expire(&mut self, invoked: Duration) {
-        if self.client.stage.is_well(invoked) {
+        if self.client.stage.is_well(invoked, Needs::MAIN_TOPIC) {
             self.client.violated("sends_fail_by_time_alone", "a batch expired after healing");
         }
         for queue in self.queues.get_mut() {

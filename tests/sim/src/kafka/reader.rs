@@ -13,6 +13,7 @@ use crate::invariants::ends_never_go_back::Ends;
 use crate::invariants::readers_skip_nothing::Next;
 use crate::invariants::reads_are_fresh;
 use crate::reading::GLANCE;
+use crate::torn_tail_wait::Needs;
 use crate::workload::{Failure, Stage, now};
 
 impl Stage {
@@ -51,7 +52,7 @@ impl Stage {
                     let fresh = reads_are_fresh::check(place, &value, found);
                     self.history.note("reads_are_fresh", fresh);
                 }
-                Err(_) if self.is_well(invoked) => {
+                Err(_) if self.is_well(invoked, Needs::Partition(partition)) => {
                     client.violated("readers_recover", format_args!("no record at {place:?}"));
                 }
                 Err(_) => {}

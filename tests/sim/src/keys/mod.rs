@@ -28,6 +28,7 @@ use tokio::time::sleep;
 use self::ledger::{Ledger, Seen, Sighting, Write};
 use crate::dice::Dice;
 use crate::faults::Kind;
+use crate::torn_tail_wait::Needs;
 use crate::workload::{Failure, LOOK, Stage, now};
 
 /// The versioned topic.
@@ -62,7 +63,8 @@ impl Stage {
                 history = read_history(&client.keys(REGISTERS), key).await?;
                 Ok(true)
             };
-            if !self.eventually("keys_recover", "cannot read a history", is_read).await {
+            let needs = Needs::Topics(&[REGISTERS]);
+            if !self.eventually(needs, "keys_recover", "cannot read a history", is_read).await {
                 break;
             }
             for (invariant, what) in ledger.violations(&history, keeps_ids) {

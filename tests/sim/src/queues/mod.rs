@@ -31,6 +31,7 @@ use tokio::time::sleep;
 use self::ledger::{Job, Ledger};
 use crate::dice::Dice;
 use crate::faults::Kind;
+use crate::torn_tail_wait::Needs;
 use crate::workload::{Failure, LOOK, Stage, now};
 
 /// The queue and its topic.
@@ -43,6 +44,8 @@ pub(crate) const DEAD_JOBS: &str = "jobs.dlq";
 const LEASE: Duration = Duration::from_secs(1);
 
 const WORKERS: u32 = 3;
+
+const NEEDS: Needs = Needs::Topics(&[JOBS, DEAD_JOBS]);
 
 /// The state that the clients of this workload share.
 struct Workshop<'a> {
@@ -167,7 +170,7 @@ impl Workshop<'_> {
         let (stage, jobs) = (self.stage, client.queue(JOBS));
         let is_empty =
             async |name: &str| Ok(client.queue(name).describe().await?.unfinished() == 0);
-        if !stage.eventually("queues_drain", "jobs remain", async || is_empty(JOBS).await).await {
+        if !stage.eventually(NEEDS, "queues_drain", "jobs remain", async || is_empty(JOBS).await).await {
             return false;
         }
         let mut dead = BTreeSet::new();
@@ -175,7 +178,7 @@ impl Workshop<'_> {
             dead = read_dead_jobs(client).await?;
             Ok(true)
         };
-        if !stage.eventually("readers_recover", "cannot read the dead letters", is_read).await {
+        if !stage.eventually(NEEDS, "readers_recover", "cannot read the dead letters", is_read).await {
             return false;
         }
         let poison = self.ledger.borrow().delivered_poison();
@@ -189,7 +192,7 @@ impl Workshop<'_> {
             jobs.redrive().await?;
             Ok(is_empty(DEAD_JOBS).await? && is_empty(JOBS).await?)
         };
-        let is_drained = stage.eventually("queues_drain", "dead letters remain", is_redriven).await;
+        let is_drained = stage.eventually(NEEDS, "queues_drain", "dead letters remain", is_redriven).await;
         let returned = &self.ledger.borrow().redriven;
         if is_drained && *returned != poison {
             stage

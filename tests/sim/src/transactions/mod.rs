@@ -29,6 +29,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use recorder::{Planned, PlannedRecord, Recorder};
 
 use crate::dice::Dice;
+use crate::torn_tail_wait::Needs;
 use crate::workload::{Failure, LOOK, Stage, now};
 
 /// The topic that the producers write. It is compacted in half of the seeds.
@@ -74,14 +75,14 @@ impl Stage {
         try_join(load, async { Ok(copiers.await) }).await?;
         let admin = client.admin();
         let is_idle = async || Ok(admin.list_unfinished_transactions().await?.is_empty());
-        self.eventually("transactions_end", "a coordinator has an open transaction", is_idle).await;
+        self.eventually(Needs::Transactions, "transactions_end", "a coordinator has an open transaction", is_idle).await;
         Ok(())
     }
 
     /// Reports a violation if a transaction that began at `begun` had no reason to fail.
     pub(crate) fn transaction_failed(&self, who: &str, begun: Duration, why: &str) {
         self.trace.line(format_args!("{who} failed: {why}"));
-        if self.is_well(begun) {
+        if self.is_well(begun, Needs::Transactions) {
             self.history
                 .violated("healed_transactions_commit", format!("{who} at {begun:?}: {why}"));
         }
@@ -100,7 +101,7 @@ impl Stage {
         let admin = client.admin();
         let is_decided = async || has_no_open_transaction(&admin).await;
         if !self
-            .eventually("transactions_end", "a partition has an open transaction", is_decided)
+            .eventually(Needs::Transactions, "transactions_end", "a partition has an open transaction", is_decided)
             .await
         {
             return;
@@ -110,7 +111,7 @@ impl Stage {
             ids = self.read_accounts(client, true).await?;
             Ok(true)
         };
-        if !self.eventually("readers_recover", "cannot read the accounts", is_read).await {
+        if !self.eventually(Needs::Transactions, "readers_recover", "cannot read the accounts", is_read).await {
             return;
         }
         let violations = self.history.lock().transactions.check();
@@ -132,7 +133,7 @@ impl Stage {
                 .any(|it| it.offset.0 == expected))
         };
         let what = format!("the committed offset is not {expected}");
-        self.eventually("offsets_commit_with_records", &what, has_offset).await;
+        self.eventually(Needs::Transactions, "offsets_commit_with_records", &what, has_offset).await;
     }
 
     async fn check_copies(&self, client: &Client, committed: &[u64]) {
@@ -142,7 +143,7 @@ impl Stage {
             copies.sort_unstable();
             Ok(copies.len() >= committed.len())
         };
-        if self.eventually("copies_are_exact", "records are missing", has_all).await
+        if self.eventually(Needs::Transactions, "copies_are_exact", "records are missing", has_all).await
             && copies != committed
         {
             self.history
@@ -153,15 +154,17 @@ impl Stage {
     /// Polls `holds`. Reports `what` and returns false if it does not become true in time.
     pub(crate) async fn eventually(
         &self,
+        needs: Needs,
         invariant: &'static str,
         what: &str,
         mut holds: impl AsyncFnMut() -> Result<bool, Failure>,
     ) -> bool {
-        let deadline = now() + FINISHES_WITHIN;
+        let begun = now();
+        let deadline = || begun.max(self.well_at(needs)) + FINISHES_WITHIN;
         loop {
             match timeout(FINISHES_WITHIN, holds()).await {
                 Ok(Ok(true)) => return true,
-                _ if now() < deadline => sleep(LOOK * 10).await,
+                _ if now() < deadline() => sleep(LOOK * 10).await,
                 last => {
                     self.history.violated(invariant, format!("{what}: {last:?}"));
                     return false;
