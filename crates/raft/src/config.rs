@@ -167,11 +167,6 @@ impl RaftEntry for Entry {
         (&self.leader, self.index)
     }
 
-    fn set_log_id(&mut self, new: LogId) {
-        self.leader = new.leader_id;
-        self.index = new.index;
-    }
-
     fn get_membership(&self) -> Option<Members> {
         match &self.payload {
             EntryPayload::Membership(members) => Some(members.clone()),

@@ -92,9 +92,7 @@ where
 
     /// Returns the next response. Returns `None` after an error, or when the input has ended and no
     /// request is outstanding.
-    pub(super) async fn next(
-        &mut self,
-    ) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
+    pub(super) async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
         if self.failed {
             return None;
         }

@@ -13,7 +13,7 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, AppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tidelog_proto::v1;
@@ -215,8 +215,9 @@ impl NetVote<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let response =
-            self.request_vote(RequestBody::PreVote(wire::vote_request_out(&rpc.into())), &option).await;
+        let response = self
+            .request_vote(RequestBody::PreVote(wire::vote_request_out(&rpc.into())), &option)
+            .await;
         if !response.as_ref().is_ok_and(|response| response.vote_granted) {
             self.rejections.record(self.peer.node());
         }
@@ -297,10 +298,7 @@ impl NetStreamAppend<TypeConfig> for Link {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {

@@ -7,9 +7,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use openraft::errors::Fatal;
-use openraft::raft::{
-    AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteResponse};
 use tidelog_log::{Checkpoint, Log};
 use tidelog_proto::v1::raft_service_server::RaftService;
 use tidelog_proto::v1::{self, ExchangeResponse, RaftResponse};

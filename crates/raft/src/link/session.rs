@@ -22,8 +22,6 @@ use super::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_TARGET, REQUESTS_PE
 /// The maximum number of request messages queued for HTTP/2.
 const MESSAGES_AHEAD: usize = 2;
 
-
-
 /// The stream has closed. The caller should retry on the next connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("connection to the broker was lost")]

@@ -6,9 +6,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryFutureExt};
 use openraft::errors::Fatal;
-use openraft::raft::{
-    AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteResponse};
 use tidelog_log::{Checkpoint, Log};
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
 use tracing::debug;

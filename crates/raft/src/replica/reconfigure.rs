@@ -183,7 +183,7 @@ fn next(
         return successor.map_or(Next::Finish, |successor| Next::HandOver(*successor));
     }
     let voters: BTreeSet<NodeId> = members.voter_ids().collect();
-    let learners: BTreeSet<NodeId> = members.learner_ids().collect();
+    let learners: BTreeSet<NodeId> = members.non_write_voter_ids().collect();
     let wanted = target.voters.union(&target.learners);
     let missing: BTreeSet<NodeId> =
         wanted.filter(|node| !voters.contains(node) && !learners.contains(node)).copied().collect();

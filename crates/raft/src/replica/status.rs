@@ -62,7 +62,7 @@ impl Replica {
             applied: at(&metrics.last_applied),
             purged: self.log.purged(),
             voters: members.voter_ids().collect(),
-            learners: members.learner_ids().collect(),
+            learners: members.non_write_voter_ids().collect(),
             matched: matched.map(|(node, id)| (*node, at(id).map(|at| at.index))).collect(),
             silent,
             lost: self.barrier.lost(&self.log),

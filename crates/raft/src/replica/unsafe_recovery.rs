@@ -52,11 +52,9 @@ impl Replica {
             };
             let response =
                 self.raft.append_entries(request).await.map_err(|err| err.to_string())?;
-            if !response.is_success() {
-                return Err(format!(
-                    "the replica's log or term changed during the recovery: {response}"
-                ));
-            }
+            response.map_err(|err| {
+                format!("the replica's log or term changed during the recovery: {err}")
+            })?;
             self.barrier.clear();
             let mut leadership = self.leadership.clone();
             for _ in 0..ELECTION_TRIES {

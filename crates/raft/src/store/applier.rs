@@ -252,7 +252,6 @@ impl RaftStateMachine<TypeConfig> for Applier {
         meta: &SnapshotMeta,
         start: SnapshotData,
     ) -> io::Result<()> {
-        let start = *start;
         let Some(last) = meta.last_log_id.as_ref().map(position) else {
             return Err(io::Error::other("the snapshot does not say which log entries it covers"));
         };
