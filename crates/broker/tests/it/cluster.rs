@@ -79,6 +79,8 @@ pub(crate) async fn configs(count: u32, data: &[PathBuf]) -> Vec<Config> {
         config.raft.heartbeat = Span::ms(100);
         config.raft.election_min = Span::ms(500);
         config.raft.election_max = Span::ms(800);
+        // A stopped broker is noticed at once. A stall of the machine must not move the leaders.
+        config.raft.probe_missed = Span::ms(10_000);
         config
     };
     (1..=count).map(config).collect()

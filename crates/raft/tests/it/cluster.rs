@@ -60,9 +60,12 @@ pub(crate) struct Cluster {
     pub(crate) worlds: BTreeMap<NodeId, World>,
     /// Listeners of nodes that were not started yet.
     reserved: BTreeMap<NodeId, TcpListener>,
-    wires: Wires,
+    pub(crate) wires: Wires,
     config: PartitionConfig,
     timings: Timings,
+    /// Whether a silent node soon counts as failed. It is off unless a test cuts the network, so
+    /// that a leader stays when the machine stalls. A killed node is noticed either way.
+    pub(crate) detects_silence: bool,
     /// Overrides the replication rate limit for learners, in bytes per second.
     learn_rate_max: Option<u64>,
     /// Overrides how long a Raft group must be idle before it quiesces.
@@ -135,6 +138,15 @@ impl Cluster {
         Self::start_in(nodes, config, dir, World::simulated, timings).await
     }
 
+    /// Like [`Self::simulated`] with three nodes, for a test that cuts the network.
+    pub(crate) async fn cuttable(timings: Timings) -> Self {
+        let (dir, config) = (TempDir::new().unwrap(), PartitionConfig::default());
+        let mut cluster = Self::reserved_in(3, config, dir, World::simulated, timings).await;
+        cluster.detects_silence = true;
+        cluster.start_all().await;
+        cluster
+    }
+
     /// Starts three nodes with small segments, on simulated disks.
     pub(crate) async fn of_small_segments() -> Self {
         Self::scrubbing(ScrubConfig { rate_max: 0, ..ScrubConfig::default() }).await
@@ -181,12 +193,15 @@ impl Cluster {
     /// Starts `nodes` nodes with one partition on the first three. The partition quiesces as early
     /// as possible.
     pub(crate) async fn quiescing(nodes: u32) -> Self {
-        let (dir, config) = (TempDir::new().unwrap(), PartitionConfig::default());
-        let mut cluster = Self::reserved_in(nodes, config, dir, World::real, Timings::Usual).await;
-        cluster.initial_voters.retain(|node| node.broker.0 <= 3);
-        cluster.sleep_after = Some(Duration::from_millis(200));
-        cluster.start_all().await;
-        cluster
+        Self::reserved(nodes).await.start_quiescing().await
+    }
+
+    /// Starts the reserved nodes as in [`Self::quiescing`].
+    pub(crate) async fn start_quiescing(mut self) -> Self {
+        self.initial_voters.retain(|node| node.broker.0 <= 3);
+        self.sleep_after = Some(Duration::from_millis(200));
+        self.start_all().await;
+        self
     }
 
     /// Reserves addresses and disks for `nodes` nodes, without starting them.
@@ -252,6 +267,7 @@ impl Cluster {
             wires,
             config,
             timings,
+            detects_silence: false,
             learn_rate_max: None,
             sleep_after: None,
             free_min: 0,
@@ -408,6 +424,7 @@ impl Cluster {
         config.address = Some(address.to_string());
         config.learn_rate_max = self.learn_rate_max.unwrap_or(config.learn_rate_max);
         config.sleep_after = self.sleep_after.or(config.sleep_after);
+        config.probe_missed = if self.detects_silence { config.probe_missed } else { TIMEOUT };
         config.scrubbing = self.scrubbing;
         config.free_min = self.free_min;
         config.clean_every = self.clean_every.unwrap_or(config.clean_every);
@@ -535,6 +552,21 @@ impl Cluster {
             sleep(Duration::from_millis(5)).await;
         }
         panic!("no leader: {:?}", self.statuses());
+    }
+
+    /// Makes `to` the leader. A transfer can time out on a busy machine, or hand over to another
+    /// voter, so this retries at whichever node leads.
+    pub(crate) async fn transfer_to(&self, to: NodeId) {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let leader = self.leader().await;
+            if leader == to {
+                return;
+            }
+            let moved = self.partition(leader).transfer_leader(to).await;
+            assert!(Instant::now() < deadline, "node {to} does not lead: {moved:?}");
+            sleep(Duration::from_millis(5)).await;
+        }
     }
 
     fn statuses(&self) -> Vec<String> {

@@ -44,7 +44,7 @@ async fn leader_that_lost_its_unsynced_tail_does_not_lead_its_old_term_again() {
     }
 }
 
-/// openraft waits forever for a dead transfer target, and rejects writes meanwhile.
+/// openraft waits an election timeout for a dead transfer target, and rejects writes meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_to_a_dead_voter_ends_and_writes_go_on() {
     let mut cluster = Cluster::simulated(3, Timings::Patient).await;
@@ -95,7 +95,7 @@ async fn transfer_to_a_voter_that_falls_silent_is_ended_by_another_one() {
 /// keeps being asked to confirm reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_whose_transfer_reached_nobody_is_replaced_while_reads_go_on() {
-    let cluster = Cluster::simulated(3, Timings::Usual).await;
+    let cluster = Cluster::cuttable(Timings::Usual).await;
     let leader = cluster.leader().await;
     let resigned = cluster.partition(leader);
     let others: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
@@ -174,7 +174,7 @@ async fn a_hanging_disk_is_detected_and_writes_are_rejected() {
 /// A follower that was cut off from a healthy leader must not depose it when they reconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cut_between_a_leader_and_a_follower_costs_nobody_the_leader() {
-    let cluster = Cluster::start(3, PartitionConfig::default()).await;
+    let cluster = Cluster::cuttable(Timings::Usual).await;
     let leader = cluster.leader().await;
     let term = cluster.partition(leader).leadership().borrow().term;
     // Pick the follower that would be first to take over.
@@ -192,6 +192,24 @@ async fn a_cut_between_a_leader_and_a_follower_costs_nobody_the_leader() {
     assert_eq!(cluster.read(next, Offset(sequence as u64)).await.len(), sequence as usize);
     let now = *cluster.partition(leader).leadership().borrow();
     assert_eq!((now.role, now.term), (Role::Leader, term));
+}
+
+/// openraft gives a restarted follower's leader a new lease. Here that leader is up again, but has
+/// lost entries and cannot win.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_followers_do_not_wait_for_the_lease_of_a_leader_that_cannot_win() {
+    let mut cluster = Cluster::simulated(3, Timings::Patient).await;
+    let leader = cluster.leader().await;
+    cluster.valve(leader).hold();
+    cluster.produce(0, &["record 0".to_owned()]).await;
+    let followers: Vec<NodeId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+    for id in cluster.ids() {
+        cluster.cut_power(id).await;
+    }
+    for id in [leader].iter().chain(&followers) {
+        cluster.restart(*id).await;
+    }
+    assert_eq!(cluster.produce(1, &["record 1".to_owned()]).await, Offset(1));
 }
 
 /// The election must not wait for the election timeout, which is at least 20 s in this test.

@@ -60,7 +60,7 @@ async fn ask(cluster: &Cluster, from: NodeId, to: NodeId, ask: RequestBody) -> R
 /// A reconnect can deliver an old request after newer ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_and_repeated_appends_change_nothing() {
-    let cluster = Cluster::simulated(3, Timings::Usual).await;
+    let cluster = Cluster::simulated(3, Timings::Patient).await;
     let old = cluster.leader().await;
     let last = |id| cluster.partition(id).raft_status().last.unwrap();
     let mut places = vec![last(old)];
@@ -70,7 +70,7 @@ async fn late_and_repeated_appends_change_nothing() {
     }
     let old_term = places[3].term;
     let next = *cluster.ids().iter().find(|id| **id != old).unwrap();
-    cluster.partition(old).transfer_leader(next).await.unwrap();
+    cluster.transfer_to(next).await;
     cluster.produce(3, &[text(3)]).await;
     let leader = cluster.leader().await;
     let term = last(leader).term;

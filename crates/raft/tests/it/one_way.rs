@@ -5,7 +5,7 @@ use crate::cluster::{Cluster, Timings, until};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_cannot_connect_is_replaced_and_gets_no_leadership_back() {
     // With these timings, no election timeout expires during the test.
-    let cluster = Cluster::simulated(3, Timings::Patient).await;
+    let cluster = Cluster::cuttable(Timings::Patient).await;
     cluster.produce(0, &["before".to_owned()]).await;
     let isolated = cluster.leader().await;
     cluster.block_outgoing(isolated, true);
@@ -32,6 +32,5 @@ async fn a_leader_that_cannot_connect_is_replaced_and_gets_no_leadership_back() 
     let node = &cluster.running[&leader].node;
     until("the links work again", || all_report(&[]) && node.reaches_quorum(isolated, &voters))
         .await;
-    cluster.partition(leader).transfer_leader(isolated).await.unwrap();
-    until("the node leads again", || is_leader(isolated)).await;
+    cluster.transfer_to(isolated).await;
 }

@@ -96,8 +96,7 @@ async fn leadership_moves_on_request_and_writes_go_on() {
         let to = *cluster.ids().iter().find(|id| **id != leader).unwrap();
         cluster.produce(sequence, &[text(sequence as usize)]).await;
         sequence += 1;
-        let moved = cluster.running[&leader].partition.transfer_leader(to);
-        timeout(TIMEOUT, moved).await.unwrap().unwrap();
+        cluster.transfer_to(to).await;
         cluster.produce(sequence, &[text(sequence as usize)]).await;
         sequence += 1;
     }
@@ -205,9 +204,7 @@ async fn a_leader_whose_clock_is_days_off_stamps_records_with_the_time_of_the_ot
         .await;
         // With only one other node's report, the clock is suspect but not yet corrected.
         until("it is outvoted", || (node(&odd).now().0 - SystemClock.now().0).abs() < DAYS).await;
-        let leader = cluster.leader().await;
-        cluster.partition(leader).transfer_leader(odd).await.unwrap();
-        until("it leads", || cluster.partition(odd).leadership().borrow().ready).await;
+        cluster.transfer_to(odd).await;
         let appended = cluster.enqueue(odd, 0).await.await.unwrap();
         let error_ms = appended.append_time.0 - SystemClock.now().0;
         assert!(error_ms.abs() < DAYS / 24, "{error_ms} ms off, with a clock that is {off} ms off");

@@ -113,7 +113,9 @@ async fn a_returning_follower_wakes_the_leader_without_deposing_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sleeping_leader_that_is_cut_off_ceases_to_serve_and_another_leads() {
-    let cluster = Cluster::quiescing(3).await;
+    let mut cluster = Cluster::reserved(3).await;
+    cluster.detects_silence = true;
+    let cluster = cluster.start_quiescing().await;
     cluster.produce(0, &["record 0".to_owned()]).await;
     let leader = cluster.leader().await;
     sleeps(&cluster).await;
@@ -141,8 +143,7 @@ async fn a_quiesced_partition_can_change_its_leader_and_members() {
     until("all members sleep", || asleep(&members)).await;
     sleep(LONG).await;
     let heir = *members.iter().find(|id| **id != leader).unwrap();
-    cluster.partition(leader).transfer_leader(heir).await.unwrap();
-    until("the heir leads", || cluster.partition(heir).leadership().borrow().ready).await;
+    cluster.transfer_to(heir).await;
     until("all members sleep again", || asleep(&members)).await;
 
     cluster.move_to(&[2, 3, 4]).await;

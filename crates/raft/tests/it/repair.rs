@@ -515,7 +515,7 @@ async fn a_replica_that_cannot_save_its_leaders_vote_takes_no_entry() {
         entries.map(|entry| entry.header.position).last()
     };
     let before = held();
-    cluster.partition(leader).transfer_leader(heir).await.unwrap();
+    cluster.transfer_to(heir).await;
     cluster.produce(count as i32, &[record(count)]).await;
 
     // A log that is catching up stays open between attempts.

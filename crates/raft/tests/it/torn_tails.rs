@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tidelog_log::dump;
+use tidelog_raft::Role;
 use tidelog_types::{NodeId, Offset};
 use tokio::time::timeout;
 
@@ -68,6 +69,22 @@ async fn an_acked_record_survives_a_torn_tail_and_a_second_restart() {
         assert_eq!(cluster.read(id, Offset(3)).await, ["first", "second", "third"], "on {id}");
     }
     until("the marker is removed", || !has_marker(&cluster, roles.corrupted)).await;
+}
+
+/// By default, openraft lets a former leader campaign as soon as it starts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_with_a_torn_tail_waits_instead_of_campaigning() {
+    let (mut cluster, roles) = corrupt_last_write().await;
+    cluster.restart(roles.stale).await;
+    let status = || cluster.partition(roles.corrupted).raft_status();
+    let is_waiting = || status().torn_tail_wait.is_some_and(|wait| wait.absent == [roles.holder]);
+    until("the replica waits for the third node", is_waiting).await;
+    assert_eq!(status().leadership.role, Role::Follower);
+
+    cluster.restart(roles.holder).await;
+    cluster.leader().await;
+    let partition = cluster.partition(roles.corrupted);
+    until("the wait is over", || partition.raft_status().torn_tail_wait.is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

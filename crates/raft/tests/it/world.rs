@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tidelog_log::disk::{Disk, OsDisk};
 use tidelog_log::flusher::{FlushJob, Flusher, ThreadFlusher};
@@ -108,6 +109,8 @@ pub(crate) struct Wires {
     cut: Arc<Mutex<BTreeSet<[String; 2]>>>,
     /// Nodes whose outgoing connections are dropped.
     blocked: Arc<Mutex<BTreeSet<String>>>,
+    /// How long it takes to open a connection.
+    pub(crate) connect_time: Duration,
 }
 
 impl Wires {
@@ -163,6 +166,7 @@ impl Connector for Dialer {
         let Self { from, open, wires } = self.clone();
         Box::pin(async move {
             let ends = [from, address.clone()];
+            tokio::time::sleep(wires.connect_time).await;
             let io = TcpConnector.connect(address).await?;
             open.fetch_add(1, Ordering::Relaxed);
             Ok(Box::new(Wire { io, open, ends, wires }) as BoxedIo)
