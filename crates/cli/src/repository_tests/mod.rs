@@ -1,5 +1,7 @@
-//! Tests of the repository rather than of the binary: the crate layering and the documentation.
+//! Tests of the repository rather than of the binary: the crate layering, the packaging and the
+//! documentation.
 
 mod arrows;
 mod cli_page;
 mod docs;
+mod packaging;
