@@ -1,12 +1,12 @@
-//! A flipped bit in the leader's last write, which recovery cannot tell from a torn write.
+//! A flipped bit in a broker's last write, which recovery cannot tell from a torn write.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tidelog_client::{PartitionId, Record, TopicName};
 
 use crate::command::{run, run_with};
-use crate::stage::{Stage, TOPIC, WAIT_MAX, leader};
+use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, leader, until};
 
 const ACKED: &str = "acked by two of three";
 
@@ -26,7 +26,7 @@ async fn a_flipped_bit_in_the_last_write_loses_no_acked_record() {
     stage.cluster.broker_mut(stale).kill().unwrap();
     send(ACKED).await.unwrap();
     stage.cluster.kill_many(&[corrupted, holder]).unwrap();
-    flip_a_bit_of(ACKED, stage.cluster.broker(corrupted).data_dir());
+    flip_a_bit_of(ACKED, "log", stage.cluster.broker(corrupted).data_dir());
 
     // These two are a majority, and neither has the record.
     for id in [corrupted, stale] {
@@ -43,16 +43,70 @@ async fn a_flipped_bit_in_the_last_write_loses_no_acked_record() {
     assert_ne!(too_early.code, 0, "{too_early:#?}");
 }
 
-/// Flips one bit of `value` in the segment that holds it.
-fn flip_a_bit_of(value: &str, data: &Path) {
-    let dirs = fs::read_dir(data).unwrap().filter_map(|dir| fs::read_dir(dir.unwrap().path()).ok());
-    let files = dirs.flatten().map(|file| file.unwrap().path());
-    for segment in files.filter(|path| path.extension().is_some_and(|it| it == "log")) {
-        let mut bytes = fs::read(&segment).unwrap();
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_journal_frame_stalls_only_its_partition_and_health_says_so() {
+    let always = "[journal]\npartitions_min = 1";
+    let mut stage = Stage::with(3, |setup| setup.settings = always.parse().unwrap()).await;
+    stage.start_all().await;
+    stage.create_topic().await;
+    let client = stage.client().await;
+    let producer = client.producer().build().await.unwrap();
+    let send = |partition, value| {
+        producer.send(Record::to(TOPIC).partition(PartitionId(partition)).value(value))
+    };
+    for partition in 0..PARTITIONS {
+        send(partition, "first").await.unwrap();
+    }
+    // The former leader stays alive, so the metadata keeps naming a live leader.
+    let corrupted = leader(&client, 0).await;
+    let stale = corrupted % 3 + 1;
+    let holder = stale % 3 + 1;
+    stage.cluster.broker_mut(stale).kill().unwrap();
+    send(0, ACKED).await.unwrap();
+    stage.cluster.kill_many(&[corrupted, holder]).unwrap();
+    flip_a_bit_of(ACKED, "journal", stage.cluster.broker(corrupted).data_dir());
+
+    for id in [corrupted, stale] {
+        stage.cluster.broker_mut(id).start().unwrap();
+    }
+    let expected = format!("1 Raft group with a torn tail waits for broker {holder}");
+    for id in [corrupted, stale] {
+        let address = stage.cluster.broker(id).ports().client_address();
+        let health = || run(&["cluster", "health", "-b", &address]);
+        until("health names the partition and the broker", async || {
+            let text = health().stdout;
+            let names_partition = text
+                .lines()
+                .any(|line| line.split_whitespace().eq(["offline", &format!("{TOPIC}/0")]));
+            text.starts_with("unavailable") && text.contains(&expected) && names_partition
+        })
+        .await;
+    }
+    for partition in 1..PARTITIONS {
+        send(partition, "during the wait").await.unwrap();
+    }
+    assert_eq!(client.admin().health().await.unwrap().leaderless_count, 1);
+
+    stage.start_all().await;
+    send(0, "last").await.unwrap();
+    let bootstrap = stage.cluster.bootstrap().join(",");
+    let read = run(&["consume", TOPIC, "-p", "0", "--until", "end", "-b", &bootstrap]).succeeded();
+    assert_eq!(read.stdout.lines().collect::<Vec<_>>(), ["first", ACKED, "last"]);
+    assert_eq!(client.admin().health().await.unwrap().awaited_brokers, []);
+}
+
+/// Flips one bit of `value` in the file with this extension that holds it.
+fn flip_a_bit_of(value: &str, extension: &str, data: &Path) {
+    let list = |dir: &Path| -> Vec<PathBuf> {
+        fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path()).collect()
+    };
+    let files = list(data).into_iter().flat_map(|path| list(&path).into_iter().chain([path]));
+    for file in files.filter(|path| path.extension().is_some_and(|found| found == extension)) {
+        let mut bytes = fs::read(&file).unwrap();
         if let Some(at) = bytes.windows(value.len()).position(|it| it == value.as_bytes()) {
             bytes[at] ^= 1;
-            return fs::write(&segment, bytes).unwrap();
+            return fs::write(&file, bytes).unwrap();
         }
     }
-    panic!("no segment below {} holds {value:?}", data.display());
+    panic!("no .{extension} file below {} holds {value:?}", data.display());
 }

@@ -1,43 +1,105 @@
-//! A rolling upgrade from the last release to this build, under load.
+//! Clusters in which some brokers run a release, and the others this build.
 
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use crate::command::{BINARY, run};
+use tempfile::TempDir;
+
+use crate::command::{BINARY, Ended, run};
 use crate::stage::{PARTITIONS, Stage, TOPIC, WAIT_MAX, acks_go_on};
 use crate::witness::Witness;
 
+/// The binary of a release. `.ci/full upgrade` runs these tests once for each.
+pub(crate) fn released() -> PathBuf {
+    std::env::var_os("TIDELOG_E2E_RELEASED").expect("TIDELOG_E2E_RELEASED is set").into()
+}
+
+/// Three brokers that start whichever binary was installed last.
+struct Mixed {
+    stage: Stage,
+    installed: PathBuf,
+    _dir: TempDir,
+}
+
+impl Mixed {
+    /// Starts the release on all brokers, and creates the topic.
+    async fn start(settings: &str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let installed = dir.path().join("tidelog");
+        symlink(released(), &installed).unwrap();
+        let mut stage = Stage::with(3, |setup| {
+            setup.binary.clone_from(&installed);
+            setup.settings = settings.parse().unwrap();
+        })
+        .await;
+        stage.start_all().await;
+        stage.create_topic().await;
+        Self { stage, installed, _dir: dir }
+    }
+
+    /// Starts the brokers that are down with `binary`.
+    async fn start_with(&mut self, binary: &Path) {
+        std::fs::remove_file(&self.installed).unwrap();
+        symlink(binary, &self.installed).unwrap();
+        self.stage.start_all().await;
+    }
+
+    fn tidelog(&self, args: &[&str]) -> Ended {
+        let bootstrap = self.stage.cluster.bootstrap().join(",");
+        run(&[args, &["-b", &bootstrap]].concat()).succeeded()
+    }
+
+    fn wait_until_dispensable(&self, id: u32) {
+        self.tidelog(&["cluster", "can-stop", &id.to_string(), "--wait", "1m"]);
+    }
+
+    fn lead_a_partition(&self, id: u32) {
+        self.wait_until_dispensable(id % 3 + 1);
+        let partition = format!("{TOPIC}/{}", id % PARTITIONS);
+        self.tidelog(&["partition", "transfer-leader", &partition, "--to", &id.to_string()]);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binary in TIDELOG_E2E_RELEASED; .ci/full builds it"]
-async fn a_rolling_upgrade_from_the_last_release_loses_nothing() {
-    let released = std::env::var_os("TIDELOG_E2E_RELEASED").expect("TIDELOG_E2E_RELEASED is set");
-    let (old, new) = (Path::new(&released), Path::new(BINARY));
-    let dir = tempfile::tempdir().unwrap();
-    let installed = dir.path().join("tidelog");
-    symlink(old, &installed).unwrap();
-    let mut stage = Stage::with(3, |setup| setup.binary.clone_from(&installed)).await;
-    stage.start_all().await;
-    stage.create_topic().await;
-    let bootstrap = stage.cluster.bootstrap().join(",");
-    let tidelog = |args: &[&str]| run(&[args, &["-b", &bootstrap]].concat()).succeeded();
-    let (load, acks) = stage.load().await;
-    let witness = Witness::start(&stage.cluster.bootstrap()).await;
+#[ignore = "needs a released binary in TIDELOG_E2E_RELEASED; .ci/full builds it"]
+async fn a_rolling_upgrade_from_a_release_loses_nothing() {
+    let (old, new) = (&*released(), Path::new(BINARY));
+    let mut mixed = Mixed::start("").await;
+    let (load, acks) = mixed.stage.load().await;
+    let witness = Witness::start(&mixed.stage.cluster.bootstrap()).await;
 
     // Broker 1 is rolled back once, which must work until the upgrade is finalized.
     for (id, binary) in [(1, new), (1, old), (1, new), (2, new), (3, new)] {
         acks_go_on(&load, 200).await;
-        tidelog(&["cluster", "can-stop", &id.to_string(), "--wait", "1m"]);
-        stage.cluster.broker_mut(id).stop(WAIT_MAX).await.unwrap();
-        std::fs::remove_file(&installed).unwrap();
-        symlink(binary, &installed).unwrap();
-        stage.start_all().await;
+        mixed.wait_until_dispensable(id);
+        mixed.stage.cluster.broker_mut(id).stop(WAIT_MAX).await.unwrap();
+        mixed.start_with(binary).await;
         // Each version must lead followers of the other.
-        tidelog(&["cluster", "can-stop", &(id % 3 + 1).to_string(), "--wait", "1m"]);
-        let partition = format!("{TOPIC}/{}", id % PARTITIONS);
-        tidelog(&["partition", "transfer-leader", &partition, "--to", &id.to_string()]);
-        tidelog(&["consume", TOPIC, "-g", "billing", "-n", "10"]);
+        mixed.lead_a_partition(id);
+        mixed.tidelog(&["consume", TOPIC, "-g", "billing", "-n", "10"]);
+        mixed.tidelog(&["cluster", "health", "--exit-when-healthy"]);
     }
-    tidelog(&["cluster", "finalize-upgrade", "-y"]);
+    mixed.tidelog(&["cluster", "finalize-upgrade", "-y"]);
     acks_go_on(&load, 200).await;
-    stage.audit_with(load, &acks, witness).await;
+    mixed.stage.audit_with(load, &acks, witness).await;
+}
+
+/// A failover overrides the dead leader's lease. Here the lease outlasts the test, so each version
+/// must understand that part of the other's vote request.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a released binary in TIDELOG_E2E_RELEASED; .ci/full builds it"]
+async fn brokers_of_two_versions_fail_over_without_waiting_for_a_lease() {
+    let (old, new) = (&*released(), Path::new(BINARY));
+    let mut mixed = Mixed::start("[raft]\nelection_min = '60s'\nelection_max = '120s'").await;
+    let (load, acks) = mixed.stage.load().await;
+    // The broker after the dead one campaigns first. In the second round an old broker asks a new
+    // one for its vote, and in the third a new broker asks an old one.
+    for (id, binary) in [(1, new), (2, old), (3, new), (2, new)] {
+        mixed.lead_a_partition(id);
+        mixed.wait_until_dispensable(id);
+        mixed.stage.cluster.broker_mut(id).kill().unwrap();
+        acks_go_on(&load, 2_000).await;
+        mixed.start_with(binary).await;
+    }
+    mixed.stage.audit(load, &acks).await;
 }

@@ -5,21 +5,40 @@ use std::path::{Path, PathBuf};
 
 use super::{ask, copy, files, home};
 use crate::stage::Stage;
+use crate::upgrade::released;
 
 const RECORDS: [&str; 3] = ["first journaled order", "second journaled order", "third one"];
 
-/// With `UPDATE=1`, creates the directory if it is missing.
+/// Samples of this format, with frames that have no manifest and with frames that have one.
+fn samples() -> [PathBuf; 2] {
+    let name = format!("journal-{}", tidelog_log::formats::JOURNAL);
+    [home().join(&name), home().join(name + "-manifests")]
+}
+
+/// With `UPDATE=1`, creates a directory that is missing.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_are_only_in_a_stored_journal_are_read() {
-    let stored = home().join(format!("journal-{}", tidelog_log::formats::JOURNAL));
-    if !stored.exists() && std::env::var_os("UPDATE").is_some() {
-        write(&stored).await;
+    for stored in samples() {
+        if !stored.exists() && std::env::var_os("UPDATE").is_some() {
+            write(&stored).await;
+        }
+        check(&stored, Stage::with(1, |_| ()).await).await;
     }
-    let holders: Vec<_> = files(&stored).into_iter().filter(|it| holds(it, RECORDS[0])).collect();
+}
+
+/// Manifests have no feature level, so a broker that is rolled back after a crash must skip them.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a released binary with a journal in TIDELOG_E2E_RELEASED; .ci/full builds it"]
+async fn a_release_replays_a_journal_with_manifests() {
+    let [_, stored] = samples();
+    check(&stored, Stage::with(1, |setup| setup.binary = released()).await).await;
+}
+
+async fn check(stored: &Path, mut stage: Stage) {
+    let holders: Vec<_> = files(stored).into_iter().filter(|it| holds(it, RECORDS[0])).collect();
     assert!(holders.len() == 1 && is_journal(&holders[0]), "{holders:?}");
 
-    let mut stage = Stage::with(1, |_| ()).await;
-    copy(&stored, stage.cluster.broker(1).data_dir());
+    copy(stored, stage.cluster.broker(1).data_dir());
     stage.start_all().await;
     let read = ask(&stage, &["consume", "orders", "--until", "end", "--json"], b"").stdout;
     assert_eq!(read.lines().count(), RECORDS.len(), "{read}");

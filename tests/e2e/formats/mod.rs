@@ -102,6 +102,20 @@ async fn data_of_every_format_is_read() {
     }
 }
 
+/// Users have data in these formats, so their samples must stay.
+#[test]
+fn the_formats_of_every_release_have_a_sample() {
+    let releases = [
+        ("09ebec9", "3", "metadata snapshot\t4\ngroup snapshot\t1\n"),
+        ("feaf9230", "10", "metadata snapshot\t9\npartition snapshot\t4\ngroup snapshot\t3\n"),
+    ];
+    for (release, folder, snapshots) in releases {
+        let formats = fs::read_to_string(home().join(folder).join("formats.txt")).unwrap();
+        let expected = format!("segment\t1\nstart point\t1\nvotes\t1\n{snapshots}");
+        assert!(formats.starts_with(&expected), "{release}: {formats}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_now_is_among_them() {
     // With one coordinator, one snapshot holds all groups.
