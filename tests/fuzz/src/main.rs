@@ -1,7 +1,5 @@
 //! The fuzzer's command line: `cargo run --release -p tidelog-fuzz -- --executions 1000000`.
 
-#![expect(clippy::print_stdout, reason = "figures are for whoever runs it")]
-
 use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -47,7 +45,6 @@ fn main() -> ExitCode {
     }
     engine::hush_panics();
     let found = chosen.iter().filter(|target| !fuzz(target, &arguments)).count();
-    println!("figure fuzz targets: {}", chosen.len());
     if found == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -69,7 +66,6 @@ fn fuzz(target: &Target, arguments: &Arguments) -> bool {
         verdicts.len(),
         began.elapsed()
     );
-    println!("figure inputs: {executions}");
     if !arguments.keep {
         return true;
     }

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tidelog_fuzz::engine::hush_panics;
 use tidelog_fuzz::targets;
 
-/// Executions per target. Use the binary for longer runs.
+/// Executions per target. `TIDELOG_FUZZ_EXECUTIONS` overrides it.
 const EXECUTIONS: u64 = 5_000;
 
 /// Serializes the tests, because allocations are counted for the whole process.
@@ -22,13 +22,17 @@ fn alone() -> MutexGuard<'static, ()> {
 #[test]
 fn no_input_panics_or_allocates_without_bound() {
     let _alone = alone();
-    let seed: u64 = std::env::var("TIDELOG_FUZZ_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let number =
+        |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
+    let seed = number("TIDELOG_FUZZ_SEED", 1);
+    let executions = number("TIDELOG_FUZZ_EXECUTIONS", EXECUTIONS);
     hush_panics();
     let mut findings = Vec::new();
     for target in targets::ALL {
-        match target.fuzz(EXECUTIONS, seed) {
+        match target.fuzz(executions, seed) {
             Ok(report) => {
                 println!("{}: {} verdicts", target.name, report.verdicts.len());
+                println!("figure inputs: {}\nfigure fuzz targets: 1", report.executions);
                 // A log is readable whatever its index contains, so that target has only one
                 // verdict.
                 if report.verdicts.len() < 2 && target.name != "recovery-index" {

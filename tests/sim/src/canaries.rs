@@ -1,12 +1,12 @@
 //! Injected bugs (canaries). Each must be caught by an invariant or a test, which shows that the
 //! checks can fail.
 
-use std::process::{Command, ExitCode, Output};
-use std::{env, io, thread};
+use std::process::{ExitCode, Output};
+use std::{io, thread};
 
 use tidelog_types::canary::{Canary, VARIABLE};
 
-use crate::range;
+use crate::{range, report};
 
 /// The maximum number of seeds to try for each bug.
 const SEEDS_MAX: u64 = 500;
@@ -17,52 +17,52 @@ const WEAK: [&str; 2] = ["nothing_panics", "clients_come_to_an_end"];
 /// A test that catches a bug that the simulation misses.
 #[derive(Clone, Copy, Debug)]
 struct Test {
-    package: &'static str,
+    /// Cargo's flag for the test target.
+    target: &'static str,
     name: &'static str,
 }
 
 /// Returns the test for a bug that the simulation misses, either because its timing window is too
 /// narrow or because well-behaved clients never trigger it.
 fn elsewhere(canary: Canary) -> Option<Test> {
-    let test = |package, name| Some(Test { package, name });
+    let test = |name| Some(Test { target: "--test=it", name });
     match canary {
         // openraft must reject one write and accept the next before the rejection is reported.
-        Canary::OrdinalNotChecked => {
-            test("tidelog-log", "records_out_of_turn_are_void_and_take_no_offset")
-        }
+        Canary::OrdinalNotChecked => test("records_out_of_turn_are_void_and_take_no_offset"),
         // A follower must acknowledge an unsynced entry and then campaign against its leader, while
         // the third replica lacks the entry and two messages arrive in a specific order.
         Canary::VoteOvertakesAppend => {
-            test("tidelog-raft", "vote_is_not_even_begun_before_all_that_was_appended_is_on_disk")
+            let name = "vote_is_not_even_begun_before_all_that_was_appended_is_on_disk";
+            Some(Test { target: "--lib", name })
         }
         // A replica must acknowledge an entry, lose it in a power failure, and then vote for a
         // replica that lacks the entry while the third is down.
         Canary::PowerLossForgotten => {
-            test("tidelog-raft", "who_has_lost_power_elects_nobody_who_lacks_what_it_acked")
+            test("who_has_lost_power_elects_nobody_who_lacks_what_it_acked")
+        }
+        // The leader's last write must be corrupted, and its first vote request after the restart
+        // must reach a replica that lacks that write.
+        Canary::LeaderRestored => {
+            test("a_former_leader_with_a_torn_tail_waits_instead_of_campaigning")
         }
         // One replica must miss the removal of another, which returns with an empty log, and the
         // two must then be isolated together.
         Canary::ForgottenLogVotes => {
-            test("tidelog-raft", "who_comes_back_empty_elects_nobody_who_missed_that_it_left")
+            test("who_comes_back_empty_elects_nobody_who_missed_that_it_left")
         }
         // A well-behaved member stops committing once it has lost its partitions.
-        Canary::MemberEpochIgnored => test("tidelog-state", "groups_keep_their_promises"),
+        Canary::MemberEpochIgnored => test("random_commands_preserve_the_group_invariants"),
         // The marker must overtake a batch between the coordinator's response and the sequencer.
-        Canary::LateWriteAccepted => {
-            test("tidelog-state", "a_batch_that_its_marker_overtook_opens_no_transaction")
-        }
+        Canary::LateWriteAccepted => test("a_batch_that_its_marker_overtook_opens_no_transaction"),
         // A deposed coordinator's marker must arrive during the producer's next transaction.
-        Canary::MarkerRepeated => {
-            test("tidelog-state", "a_repeated_marker_does_not_end_the_next_transaction")
-        }
+        Canary::MarkerRepeated => test("a_repeated_marker_does_not_end_the_next_transaction"),
         // Any later request of the producer also finishes the transaction.
-        Canary::DecisionNotResumed => test(
-            "tidelog-testing",
-            "a_new_coordinator_finishes_the_commit_of_a_producer_that_is_gone",
-        ),
+        Canary::DecisionNotResumed => {
+            test("a_new_coordinator_finishes_the_commit_of_a_producer_that_is_gone")
+        }
         // The simulated readers of a compacted topic cannot tell which records should remain.
         Canary::AbortedKeysCompact => {
-            test("tidelog-testing", "compaction_keeps_the_last_committed_record_of_each_key")
+            test("compaction_keeps_the_last_committed_record_of_each_key")
         }
         _ => None,
     }
@@ -155,20 +155,18 @@ fn violated(ended: &Output) -> Option<String> {
 
 /// `test` must fail with the bug and pass without it.
 fn caught_by_test(canary: &str, test: Test) -> Result<Caught, String> {
-    let Test { package, name } = test;
+    let name = test.name;
     match (outcome(test, Some(canary))?, outcome(test, None)?) {
         (false, true) => Ok(Caught { by: name.to_owned(), seeds: None }),
-        (true, true) => Err(format!("{name} of {package} passes with the bug")),
-        (_, false) => Err(format!("{name} of {package} fails without the bug")),
+        (true, true) => Err(format!("{name} passes with the bug")),
+        (_, false) => Err(format!("{name} fails without the bug")),
     }
 }
 
 /// Returns whether `test` passes, or an error if it did not run.
 fn outcome(test: Test, canary: Option<&str>) -> Result<bool, String> {
-    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
-    // The cargo configuration in this directory enables fault injection.
-    command.current_dir(env!("CARGO_MANIFEST_DIR")).args(["test", "-p", test.package, test.name]);
+    let mut command = report::cargo_faults();
+    command.args([test.target, test.name]);
     command.env_remove(VARIABLE).envs(canary.map(|canary| (VARIABLE, canary)));
     let ended = command.output().map_err(|err| err.to_string())?;
     let text = String::from_utf8_lossy(&ended.stdout);

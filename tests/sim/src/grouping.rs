@@ -105,7 +105,9 @@ impl Stage {
 
     /// Whether the group still has records to consume.
     pub(crate) fn workers_read_on(&self) -> bool {
-        self.reads_on(WORKERS, Needs::Group(WORKERS), |history, place| history.delivered.contains(&place))
+        self.reads_on(WORKERS, Needs::Group(WORKERS), |history, place| {
+            history.delivered.contains(&place)
+        })
     }
 
     /// Whether a member that plans to leave at `until` stays. If the load ends first, it stays until

@@ -32,7 +32,8 @@ pub(crate) fn fill(
             "bugs planted" => Canary::ALL.len().to_string(),
             "bugs caught" => figures.with("bug ").len().to_string(),
             "rows of bugs" => rows(figures, "bug ", bug_row),
-            "rows of faults" => rows(figures, "fault ", fault_row),
+            "rows of faults" => rows(figures, "fault ", count_row),
+            "rows of workloads" => rows(figures, "workload ", count_row),
             figure => grouped(figures.get(figure)?),
         })
     })
@@ -60,8 +61,8 @@ fn bug_row((caught, seeds): (&str, u64)) -> String {
     }
 }
 
-fn fault_row((kind, times): (&str, u64)) -> String {
-    format!("| `{kind}` | {} |", grouped(times))
+fn count_row((name, times): (&str, u64)) -> String {
+    format!("| {name} | {} |", grouped(times))
 }
 
 /// Formats `count` with thousands separators.

@@ -3,7 +3,7 @@
 use std::env;
 use std::fs;
 use std::io::{self, BufRead, BufReader};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::thread;
 
@@ -18,32 +18,39 @@ use crate::range::{self, Seeds};
 /// A test command that prints counters.
 struct Tests {
     what: &'static str,
-    /// The arguments to cargo.
+    /// The arguments to `cargo faults`.
     arguments: &'static [&'static str],
-    variables: &'static [(&'static str, &'static str)],
+    /// The variable that sets the length of the tests.
+    variable: &'static str,
+    /// Its value in a report of [`SEEDS_FULL`] seeds. It shrinks with the number of seeds.
+    full: u64,
+    /// Its lowest value, which is that of `.ci/full`.
+    min: u64,
 }
+
+impl Tests {
+    fn length(&self, seeds: Seeds) -> u64 {
+        (self.full * seeds.count() / SEEDS_FULL).max(self.min)
+    }
+}
+
+const SEEDS_FULL: u64 = 10_000;
 
 /// Tests with real processes, which spend half of their time waiting for disks and elections.
 const WAITING: [Tests; 2] = [
     Tests {
-        what: "brokers that end at failpoints",
-        arguments: &[
-            "test",
-            "-p",
-            "tidelog",
-            "--test",
-            "e2e",
-            "failpoints::",
-            "--",
-            "--nocapture",
-            "--ignored",
-        ],
-        variables: &[("TIDELOG_E2E_ROUNDS", "2100")],
+        what: "crashes at failpoints",
+        arguments: &["--test=e2e", "failpoints::", "--", "--nocapture", "--ignored"],
+        variable: "TIDELOG_E2E_ROUNDS",
+        full: 2_100,
+        min: 60,
     },
     Tests {
-        what: "bits that flip under load",
-        arguments: &["test", "-p", "tidelog", "--test", "e2e", "rot::", "--", "--nocapture"],
-        variables: &[("TIDELOG_E2E_ROUNDS", "90")],
+        what: "bit flips under load",
+        arguments: &["--test=e2e", "rot::", "--", "--nocapture"],
+        variable: "TIDELOG_E2E_ROUNDS",
+        full: 90,
+        min: 18,
     },
 ];
 
@@ -51,14 +58,24 @@ const WAITING: [Tests; 2] = [
 const BUSY: [Tests; 2] = [
     Tests {
         what: "crash states and flipped bits of a log",
-        arguments: &["test", "-p", "tidelog-log", "--test", "it", "--", "--nocapture"],
-        variables: &[("TIDELOG_SEEDS", "40")],
+        arguments: &[
+            "--test=it",
+            "--",
+            "--nocapture",
+            "crash_states::",
+            "votes_crash::",
+            "every_byte::",
+        ],
+        variable: "TIDELOG_SEEDS",
+        full: 40,
+        min: 4,
     },
     Tests {
-        what: "inputs that nobody meant",
-        // Use a debug build, so that arithmetic overflow panics.
-        arguments: &["run", "-p", "tidelog-fuzz"],
-        variables: &[],
+        what: "fuzzing",
+        arguments: &["--test=it", "--", "--nocapture", "no_input_panics"],
+        variable: "TIDELOG_FUZZ_EXECUTIONS",
+        full: 1_000_000,
+        min: 100_000,
     },
 ];
 
@@ -149,8 +166,8 @@ fn prove(
         let proofs = [
             scope.spawn(|| plant(simulated, real, seconds, jobs)),
             scope.spawn(|| simulate(simulated, seconds, seeds, jobs)),
-            scope.spawn(|| test_all(&WAITING, real)),
-            scope.spawn(|| test_all(&BUSY, real)),
+            scope.spawn(|| test_all(&WAITING, seeds, real)),
+            scope.spawn(|| test_all(&BUSY, seeds, real)),
         ];
         proofs.map(|proof| proof.join().expect("it panics nowhere"))
     });
@@ -188,11 +205,13 @@ fn plant(simulated: &Parts, real: &Parts, seconds: u64, jobs: usize) -> Proven {
     proven
 }
 
-fn test_all(all: &[Tests], real: &Parts) -> Proven {
+fn test_all(all: &[Tests], seeds: Seeds, real: &Parts) -> Proven {
     let mut proven = Proven::default();
     for tests in all {
-        let counted = real.take(tests.what, || test(tests, real));
-        proven.note(tests.what.to_owned(), counted);
+        let length = tests.length(seeds);
+        let name = format!("{} {length}", tests.what);
+        let counted = real.take(&name, || test(tests, length, &real.unfinished(&name)));
+        proven.note(name, counted);
     }
     proven
 }
@@ -212,12 +231,10 @@ fn simulate(simulated: &Parts, seconds: u64, seeds: Seeds, jobs: usize) -> Prove
 }
 
 /// Runs `tests` and returns their counters if they pass. Forwards their output to show progress.
-fn test(tests: &Tests, parts: &Parts) -> Option<Figures> {
-    let mut command = cargo();
-    command.args(tests.arguments);
-    command.envs(tests.variables.iter().copied()).stdout(Stdio::piped());
-    let tally = parts.unfinished(tests.what);
-    command.env("TIDELOG_E2E_TALLY", &tally);
+fn test(tests: &Tests, length: u64, tally: &Path) -> Option<Figures> {
+    let mut command = cargo_faults();
+    command.args(tests.arguments).env(tests.variable, length.to_string());
+    command.env("TIDELOG_E2E_TALLY", tally).stdout(Stdio::piped());
     match listen(&mut command) {
         Ok((status, said)) if status.success() => {
             let figures = Figures::read(&said);
@@ -253,10 +270,10 @@ fn listen(command: &mut Command) -> io::Result<(ExitStatus, String)> {
     Ok((child.wait()?, said))
 }
 
-/// A cargo command in this directory, whose cargo configuration enables fault injection.
-fn cargo() -> Command {
+/// The test command of this directory's cargo configuration, which enables fault injection.
+pub(crate) fn cargo_faults() -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(env!("CARGO_MANIFEST_DIR"));
+    command.current_dir(env!("CARGO_MANIFEST_DIR")).arg("faults");
     command
 }
 

@@ -18,10 +18,10 @@ use crate::invariants::the_removed_hold_nothing::{self, Seen, SeenPartition};
 use crate::keys::REGISTERS;
 use crate::queues::{DEAD_JOBS, JOBS};
 use crate::roster::Roster;
+use crate::torn_tail_wait::Needs;
 use crate::transactions::{ACCOUNTS, COPIES};
 use crate::trimming::LEDGER;
 use crate::viewing::VIEW;
-use crate::torn_tail_wait::Needs;
 use crate::workload::{Failure, OPERATOR_PATIENCE, Stage, TOPIC, now};
 
 /// The time limit, after faults end, for all leaving brokers to be removed.

@@ -117,7 +117,8 @@ impl TornTailWaits {
     /// When one of the needed Raft groups was last seen in an excused wait.
     pub(crate) fn last_seen(&self, needs: Needs) -> Option<Duration> {
         let name = |group: &RaftGroupId| self.names.get(&group.topic).copied().unwrap_or_default();
-        let needed = self.last_seen.iter().filter(|(group, _)| needs.includes(**group, name(group)));
+        let needed =
+            self.last_seen.iter().filter(|(group, _)| needs.includes(**group, name(group)));
         needed.map(|(_, at)| *at).max()
     }
 
@@ -172,7 +173,8 @@ mod tests {
     /// Reports that `group` has waited for the broker `absent` from second `from` to second `to`.
     fn wait(waits: &mut TornTailWaits, group: RaftGroupId, absent: u32, (from, to): (u64, u64)) {
         for second in from..=to {
-            let (absent, waited) = (vec![NodeId::new(absent, 1)], Duration::from_secs(second - from));
+            let (absent, waited) =
+                (vec![NodeId::new(absent, 1)], Duration::from_secs(second - from));
             let event = Event::TornTailWait { group, absent, waited };
             waits.record(event, Duration::from_secs(second), HEAL);
         }
@@ -189,7 +191,8 @@ mod tests {
         for needs in [Needs::Partition(PartitionId(1)), Needs::MAIN_TOPIC, Needs::Group("a")] {
             assert_eq!(excused(&waits, needs), Some(70), "{needs:?}");
         }
-        let others = [Needs::Partition(PartitionId(0)), Needs::Topics(&[JOBS]), Needs::Transactions];
+        let others =
+            [Needs::Partition(PartitionId(0)), Needs::Topics(&[JOBS]), Needs::Transactions];
         for needs in others.into_iter().chain([Needs::Metadata]) {
             assert_eq!(excused(&waits, needs), None, "{needs:?}");
         }

@@ -178,7 +178,8 @@ impl Stage {
         // Give the restarted brokers time to start.
         sleep(STARTS_WITHIN).await;
         let admin = client.admin();
-        try_join(self.write_everywhere(&client, WRITES_WITHIN), self.change_metadata(&admin)).await?;
+        try_join(self.write_everywhere(&client, WRITES_WITHIN), self.change_metadata(&admin))
+            .await?;
         // With membership changes, `steward` runs a stricter check instead.
         if self.plan.moves && self.plan.roster.is_none() {
             self.wait_until_well(Needs::Everything).await;

@@ -170,7 +170,10 @@ impl Workshop<'_> {
         let (stage, jobs) = (self.stage, client.queue(JOBS));
         let is_empty =
             async |name: &str| Ok(client.queue(name).describe().await?.unfinished() == 0);
-        if !stage.eventually(NEEDS, "queues_drain", "jobs remain", async || is_empty(JOBS).await).await {
+        if !stage
+            .eventually(NEEDS, "queues_drain", "jobs remain", async || is_empty(JOBS).await)
+            .await
+        {
             return false;
         }
         let mut dead = BTreeSet::new();
@@ -178,7 +181,10 @@ impl Workshop<'_> {
             dead = read_dead_jobs(client).await?;
             Ok(true)
         };
-        if !stage.eventually(NEEDS, "readers_recover", "cannot read the dead letters", is_read).await {
+        if !stage
+            .eventually(NEEDS, "readers_recover", "cannot read the dead letters", is_read)
+            .await
+        {
             return false;
         }
         let poison = self.ledger.borrow().delivered_poison();
@@ -192,7 +198,8 @@ impl Workshop<'_> {
             jobs.redrive().await?;
             Ok(is_empty(DEAD_JOBS).await? && is_empty(JOBS).await?)
         };
-        let is_drained = stage.eventually(NEEDS, "queues_drain", "dead letters remain", is_redriven).await;
+        let is_drained =
+            stage.eventually(NEEDS, "queues_drain", "dead letters remain", is_redriven).await;
         let returned = &self.ledger.borrow().redriven;
         if is_drained && *returned != poison {
             stage

@@ -75,7 +75,13 @@ impl Stage {
         try_join(load, async { Ok(copiers.await) }).await?;
         let admin = client.admin();
         let is_idle = async || Ok(admin.list_unfinished_transactions().await?.is_empty());
-        self.eventually(Needs::Transactions, "transactions_end", "a coordinator has an open transaction", is_idle).await;
+        self.eventually(
+            Needs::Transactions,
+            "transactions_end",
+            "a coordinator has an open transaction",
+            is_idle,
+        )
+        .await;
         Ok(())
     }
 
@@ -101,7 +107,12 @@ impl Stage {
         let admin = client.admin();
         let is_decided = async || has_no_open_transaction(&admin).await;
         if !self
-            .eventually(Needs::Transactions, "transactions_end", "a partition has an open transaction", is_decided)
+            .eventually(
+                Needs::Transactions,
+                "transactions_end",
+                "a partition has an open transaction",
+                is_decided,
+            )
             .await
         {
             return;
@@ -111,7 +122,10 @@ impl Stage {
             ids = self.read_accounts(client, true).await?;
             Ok(true)
         };
-        if !self.eventually(Needs::Transactions, "readers_recover", "cannot read the accounts", is_read).await {
+        if !self
+            .eventually(Needs::Transactions, "readers_recover", "cannot read the accounts", is_read)
+            .await
+        {
             return;
         }
         let violations = self.history.lock().transactions.check();
@@ -133,7 +147,8 @@ impl Stage {
                 .any(|it| it.offset.0 == expected))
         };
         let what = format!("the committed offset is not {expected}");
-        self.eventually(Needs::Transactions, "offsets_commit_with_records", &what, has_offset).await;
+        self.eventually(Needs::Transactions, "offsets_commit_with_records", &what, has_offset)
+            .await;
     }
 
     async fn check_copies(&self, client: &Client, committed: &[u64]) {
@@ -143,7 +158,9 @@ impl Stage {
             copies.sort_unstable();
             Ok(copies.len() >= committed.len())
         };
-        if self.eventually(Needs::Transactions, "copies_are_exact", "records are missing", has_all).await
+        if self
+            .eventually(Needs::Transactions, "copies_are_exact", "records are missing", has_all)
+            .await
             && copies != committed
         {
             self.history
