@@ -50,7 +50,8 @@ impl Availability {
         let ask = async |broker: BrokerId| {
             (broker, cluster.forward(broker, &ReportAvailabilityRequest {}, RESPONSE_TIMEOUT).await)
         };
-        for (broker, response) in join_all(availability.unknown.clone().into_iter().map(ask)).await {
+        for (broker, response) in join_all(availability.unknown.clone().into_iter().map(ask)).await
+        {
             match response {
                 Ok(report) => availability.add(broker, report),
                 Err(err) => debug!(%broker, %err, "cannot ask a broker which partitions it serves"),
@@ -138,7 +139,11 @@ mod tests {
     }
 
     fn waiting(partition: u32, absent: &[u32], remaining_ms: u64) -> TornTailWait {
-        TornTailWait { group: encode(group(partition)), absent_broker_ids: absent.into(), remaining_ms }
+        TornTailWait {
+            group: encode(group(partition)),
+            absent_broker_ids: absent.into(),
+            remaining_ms,
+        }
     }
 
     /// Brokers 1 and 2 are alive, and only broker 1 has reported.

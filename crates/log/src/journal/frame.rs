@@ -97,7 +97,11 @@ impl Frame {
         put_write_header(&mut self.writes, to, bytes as usize);
         let start = self.writes.len();
         slices.for_each(|slice| self.writes.extend_from_slice(slice));
-        assert_eq!((self.writes.len() - start) as u64, bytes, "a write has the size that it states");
+        assert_eq!(
+            (self.writes.len() - start) as u64,
+            bytes,
+            "a write has the size that it states"
+        );
     }
 
     /// Returns the bytes to write at `position`, including the padding.

@@ -405,7 +405,9 @@ fn an_intact_manifest_does_not_hide_other_damage() {
     let (disk, path, size) = frames_of_different_logs();
     disk.flip(&path, (FRAME_BYTES + size - 8) * 8).unwrap();
     let next_frame = (FRAME_BYTES + size).next_multiple_of(FRAME_BYTES);
-    for (position, bytes) in [(0, [0; FRAME_BYTES as usize]), (next_frame, [7; FRAME_BYTES as usize])] {
+    for (position, bytes) in
+        [(0, [0; FRAME_BYTES as usize]), (next_frame, [7; FRAME_BYTES as usize])]
+    {
         let disk = SimDisk::of(disk.image());
         let file = disk.open(&path, Open::Write).unwrap();
         file.write_at(&[IoSlice::new(&bytes)], position).unwrap();

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tidelog_proto::v1::{
-    AwaitedBroker, ClusterHealthRequest, ClusterHealthResponse, Error, HealthStatus, OneWayLink, TopicPartition,
+    AwaitedBroker, ClusterHealthRequest, ClusterHealthResponse, Error, HealthStatus, OneWayLink,
+    TopicPartition,
 };
 use tidelog_state::metadata::Partition;
 use tidelog_types::{BrokerId, NodeId, PartitionId, RaftGroupId};
@@ -81,7 +82,10 @@ impl Session {
     async fn find_offline(&self, cluster: &Cluster) -> Offline {
         let machine = cluster.machine();
         let partitions = machine.live_partitions().map(|(group, _)| group);
-        let all = Offline { groups: partitions.chain([RaftGroupId::METADATA]).collect(), awaited: vec![] };
+        let all = Offline {
+            groups: partitions.chain([RaftGroupId::METADATA]).collect(),
+            awaited: vec![],
+        };
         // Another broker forwards this call only to learn about rebuilds, and cannot wait long.
         if !self.may_forward() {
             return all.without_writable(cluster, &Availability::local(cluster).await);
@@ -139,7 +143,8 @@ async fn health_of(cluster: &Cluster, offline: Offline) -> ClusterHealthResponse
     let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|node| node.broker.0).collect::<Vec<_>>();
     let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.skewed_clocks()));
     let has_controller = !offline.groups.contains(&RaftGroupId::METADATA);
-    let controller = cluster.controller().filter(|node| has_controller && live.contains(&node.broker));
+    let controller =
+        cluster.controller().filter(|node| has_controller && live.contains(&node.broker));
     let links = cluster.node.one_way_links().into_iter();
     let one_way: Vec<_> =
         links.map(|it| OneWayLink { from_broker_id: it.from.0, to_broker_id: it.to.0 }).collect();
@@ -218,7 +223,8 @@ fn summarize_links(links: &[OneWayLink]) -> String {
 
 /// The part of the summary that names the brokers that replicas wait for after a torn tail.
 fn summarize_waits(awaited: &[AwaitedBroker]) -> String {
-    let describe = |AwaitedBroker { broker_id, raft_groups, .. }: &AwaitedBroker| match raft_groups {
+    let describe = |AwaitedBroker { broker_id, raft_groups, .. }: &AwaitedBroker| match raft_groups
+    {
         1 => format!("; 1 Raft group with a torn tail waits for broker {broker_id}"),
         _ => format!("; {raft_groups} Raft groups with a torn tail wait for broker {broker_id}"),
     };
