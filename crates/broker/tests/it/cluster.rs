@@ -11,8 +11,9 @@ use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_proto::v1::{
-    CreateTopicsRequest, DescribeTopicsRequest, Error, NewTopic, create_topics_result,
-    describe_topics_result,
+    CreateTopicsRequest, DescribeTopicsRequest, Error, ListOffsetsItem, ListOffsetsRequest,
+    NewTopic, OffsetBound, OffsetSpec, create_topics_result, describe_topics_result,
+    list_offsets_result, offset_spec,
 };
 use tidelog_types::BrokerId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -222,20 +223,33 @@ impl Cluster {
         }
     }
 
-    /// Returns a partition's leader once that broker itself confirms it.
+    /// Returns a partition's leader once that broker itself confirms it, and serves the partition.
     pub(crate) async fn leader(&self, by: u32, topic: &str, partition: u32) -> u32 {
         let begun = std::time::Instant::now();
         loop {
             let shown = self.shown_leader(by, topic, partition).await;
             if let Some(leader) = shown.filter(|id| self.seats[*id as usize - 1].broker.is_some()) {
                 let own = self.shown_leader(leader, topic, partition).await;
-                if own == Some(leader) {
+                if own == Some(leader) && self.serves(leader, topic, partition).await {
                     return leader;
                 }
             }
             assert!(begun.elapsed() < WAIT_MAX, "{topic}/{partition} has no leader: {shown:?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+    }
+
+    /// A new leader redirects clients until it has applied an entry of its own term.
+    async fn serves(&self, id: u32, topic: &str, partition: u32) -> bool {
+        let spec =
+            Some(OffsetSpec { spec: Some(offset_spec::Spec::Bound(OffsetBound::Latest.into())) });
+        let items = vec![ListOffsetsItem { topic: topic.to_owned(), partition, spec }];
+        let request = ListOffsetsRequest { items, unconfirmed: true, ..Default::default() };
+        let Ok(response) = self.log(id).await.list_offsets(request).await else { return false };
+        matches!(
+            response.into_inner().results[0].result,
+            Some(list_offsets_result::Result::Found(_))
+        )
     }
 
     async fn shown_leader(&self, by: u32, topic: &str, partition: u32) -> Option<u32> {

@@ -376,7 +376,7 @@ const LISTED_BYTES: u64 = 32 + 48 + 2 * 20 + 4;
 fn a_torn_frame_marks_only_its_own_logs() {
     let (disk, path, size) = frames_of_different_logs();
     let whole = disk::read_all(&disk, &path).unwrap();
-    for kept in [LISTED_BYTES, 512, FRAME_BYTES, size - 8] {
+    for kept in [LISTED_BYTES, 512, FRAME_BYTES, size - 2_000] {
         for length in [(FRAME_BYTES + kept) as usize, whole.len()] {
             let (disk, mut torn) = (SimDisk::of(disk.image()), whole.clone());
             torn.truncate((FRAME_BYTES + kept) as usize);

@@ -103,6 +103,7 @@ messages! {
     SettleOperation, PeerSettlement, InspectOperation, ReviveOperation, AppendUniqueOperation,
     DispatchResponse, LeasedRecord,
     ReportActivityRequest, ReportActivityResponse, LatencyBucket, ActivityOfReplica, ActivityOfGroup,
+    ReportAvailabilityRequest, ReportAvailabilityResponse, TornTailWait, AwaitedBroker,
     KeyAppendRequest, KeyAppendRecord, Condition, KeyAppendResponse, KeysAppended, Conflict,
     FailedCondition, Freshness, KeyRecord, KeyGetRequest, KeyGetResponse, KeyHistoryRequest,
     KeyHistoryResponse, KeyScanRequest, KeyScanResponse, KeyWatchRequest, KeyWatchResponse,
