@@ -92,7 +92,7 @@ impl Kind {
     ];
 
     /// Whether the fault has an effect only if the disk or cluster is used while it lasts.
-    const fn waits_for_calls(self) -> bool {
+    pub(crate) const fn waits_for_calls(self) -> bool {
         matches!(
             self,
             Self::PowerLossAtOperation

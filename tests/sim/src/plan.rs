@@ -19,6 +19,9 @@ use crate::roster::Roster;
 /// When faults start. The cluster and the topic should exist by then.
 const FAULTS_FROM: Duration = Duration::from_secs(5);
 
+/// The minimum number of faults in a plan that have an effect whatever the load.
+const CERTAIN_FAULTS_MIN: usize = 4;
+
 /// The last `1 / HEALED_SHARE` of a run is free of faults.
 const HEALED_SHARE: u32 = 3;
 
@@ -239,7 +242,7 @@ impl Plan {
         if kinds.is_empty() {
             kinds.push(Kind::Kill);
         }
-        let pause_max = dice.pick(&[2_000, 4_000, 8_000]);
+        let pause_max = dice.pick(&[2_000, 4_000, 8_000]).min(self.span_ms_max());
         let in_pairs = dice.percent(50);
         let mut faults = Vec::new();
         let mut at = FAULTS_FROM;
@@ -281,15 +284,32 @@ impl Plan {
         if let Some(roster) = &self.roster {
             faults.extend(roster.faults(self.seed).into_iter().filter(|it| it.at < self.heal));
         }
+        self.add_kills(&mut faults);
         faults.sort_by_key(|fault| fault.at);
         faults
+    }
+
+    /// The longest fault, and the longest pause between two. In a short run, either could otherwise
+    /// take all the time that there is for faults.
+    fn span_ms_max(&self) -> u64 {
+        ((self.heal - FAULTS_FROM).as_millis() as u64 / CERTAIN_FAULTS_MIN as u64).max(500)
+    }
+
+    /// Adds kills if too few faults are certain to have an effect, which would make the run void.
+    fn add_kills(&self, faults: &mut Vec<Fault>) {
+        let mut dice = Dice::new(self.seed, "kills");
+        let certain = faults.iter().filter(|fault| !fault.kind.waits_for_calls()).count();
+        let step = (self.heal - FAULTS_FROM) / CERTAIN_FAULTS_MIN as u32;
+        for number in certain..CERTAIN_FAULTS_MIN {
+            faults.push(self.fault(FAULTS_FROM + step * number as u32, &[Kind::Kill], &mut dice));
+        }
     }
 
     fn fault(&self, at: Duration, kinds: &[Kind], dice: &mut Dice) -> Fault {
         let brokers = self.machines();
         let broker = dice.within(1..u64::from(brokers) + 1) as u32;
         let other = (broker - 1 + dice.within(1..u64::from(brokers)) as u32) % brokers + 1;
-        let lasts = dice.ms(50..dice.clone().pick(&[500, 3_000, 8_000]));
+        let lasts = dice.ms(50..dice.clone().pick(&[500, 3_000, 8_000]).min(self.span_ms_max()));
         let aim = dice.percent(40).then(|| dice.roll());
         Fault { at, lasts, kind: dice.pick(kinds), broker, aim, other, dice: dice.roll() }
     }
@@ -302,5 +322,21 @@ impl fmt::Display for Plan {
             write!(f, "{roster}")?;
         }
         self.faults.iter().try_for_each(|fault| writeln!(f, "  {fault}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn even_a_short_plan_has_enough_faults_that_leave_time_for_each_other() {
+        for seed in 0..2_000 {
+            let plan = Plan::new(seed, Duration::from_secs(20), false);
+            let certain = plan.faults.iter().filter(|fault| !fault.kind.waits_for_calls());
+            let is_short = |fault: &&Fault| fault.lasts <= (plan.heal - FAULTS_FROM) / 4;
+            let count = certain.filter(is_short).count();
+            assert!(count >= CERTAIN_FAULTS_MIN || plan.roster.is_some(), "{plan}");
+        }
     }
 }

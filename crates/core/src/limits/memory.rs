@@ -76,8 +76,7 @@ pub fn memory_bytes_max(config: &Config) -> u64 {
         + COMPACT_BYTES
 }
 
-/// The memory of one replica, in bytes. A replica approaches it after a few thousand entries, once
-/// it has used all of openraft's ring buffers.
+/// The memory to plan for one replica, in bytes. It leaves room for the queues of a busy one.
 pub const MEMORY_PER_REPLICA: u64 = 1 << 20;
 
 /// The files that a replica normally has open at most: its active segment, and a closed segment
