@@ -96,7 +96,9 @@ impl TornTailWaits {
             return;
         }
         match event {
-            Event::RepairAttempt { node, group } => drop(self.quarantined.insert((node, group))),
+            Event::RepairAttempt { node, group } => {
+                self.quarantined.insert((node, group));
+            }
             Event::TornTailWait { group, absent, waited } => {
                 let cannot_return = |voter: &NodeId| {
                     self.wiped == Some(voter.broker) || self.quarantined.contains(&(*voter, group))

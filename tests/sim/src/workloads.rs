@@ -5,8 +5,10 @@ use crate::kafka::Protocol;
 use crate::plan::Plan;
 use crate::recovering::WorstDay;
 
-/// Each name, with a function that tells whether a plan has it.
-const ALL: [(&str, fn(&Plan) -> bool); 15] = [
+/// A name, with a function that tells whether a plan has the workload.
+type Workload = (&'static str, fn(&Plan) -> bool);
+
+const ALL: [Workload; 15] = [
     ("Consumer groups", |plan| plan.groups),
     ("Compaction", |plan| plan.views),
     ("Trims", |plan| plan.trims),
