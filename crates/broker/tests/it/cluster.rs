@@ -244,7 +244,7 @@ impl Cluster {
         let spec =
             Some(OffsetSpec { spec: Some(offset_spec::Spec::Bound(OffsetBound::Latest.into())) });
         let items = vec![ListOffsetsItem { topic: topic.to_owned(), partition, spec }];
-        let request = ListOffsetsRequest { items, unconfirmed: true, ..Default::default() };
+        let request = ListOffsetsRequest { items, ..Default::default() };
         let Ok(response) = self.log(id).await.list_offsets(request).await else { return false };
         matches!(
             response.into_inner().results[0].result,
