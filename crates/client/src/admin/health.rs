@@ -63,8 +63,8 @@ pub struct Health {
     pub under_replicated_count: u32,
 }
 
-/// A broker whose absence keeps Raft groups without a leader. Another replica of each has discarded
-/// an incomplete write (a torn tail), and this broker may hold the only copy of it.
+/// A broker that some Raft groups wait for before they elect a leader. In each of them, another
+/// replica has discarded an incomplete write (a torn tail), and this broker may hold the only copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AwaitedBroker {

@@ -146,7 +146,8 @@ impl Replica {
         }
     }
 
-    /// Shows the wait in the replica's status. `waited` is `None` unless it blocks an election.
+    /// Publishes the torn-tail wait in the replica's status. `waited` is how long this replica has
+    /// blocked an election, or `None` if it blocks none, which clears the status.
     fn publish_wait(&self, absent: &BTreeSet<NodeId>, waited: Option<Duration>, limit: Duration) {
         let wait = |waited| {
             let absent = Vec::from_iter(absent.iter().copied());
