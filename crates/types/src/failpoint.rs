@@ -9,7 +9,6 @@
 
 use std::fmt;
 use std::io::Write;
-use std::str::FromStr;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -101,17 +100,17 @@ struct Planted {
     left: AtomicU64,
 }
 
-impl FromStr for Planted {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let expected =
-            || format!("{VARIABLE}: invalid failpoint {text:?}: expected a value like {EXAMPLE}");
-        let (name, count) = text.rsplit_once(':').ok_or_else(expected)?;
-        let site = sites().find(|site| site.to_string() == name).ok_or_else(expected)?;
-        let left: u64 = count.parse().map_err(|_| expected())?;
-        if left == 0 { Err(expected()) } else { Ok(Self { site, left: left.into() }) }
-    }
+/// Parses one element of [`VARIABLE`] into a failpoint and its count.
+///
+/// # Errors
+/// A one-line message with an example, if the failpoint is unknown or the count is not positive.
+pub fn parse(text: &str) -> Result<(Site, u64), String> {
+    let expected =
+        || format!("{VARIABLE}: invalid failpoint {text:?}: expected a value like {EXAMPLE}");
+    let (name, count) = text.rsplit_once(':').ok_or_else(expected)?;
+    let site = sites().find(|site| site.to_string() == name).ok_or_else(expected)?;
+    let count = count.parse().ok().filter(|count| *count > 0).ok_or_else(expected)?;
+    Ok((site, count))
 }
 
 const EXAMPLE: &str = "segment/write/half:3";
@@ -177,29 +176,6 @@ fn from_environment() -> Vec<Planted> {
     let Ok(text) = std::env::var(VARIABLE) else {
         return Vec::new();
     };
-    text.split(',').map(|one| one.parse().unwrap_or_else(|err| panic!("{err}"))).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_site_is_read_back_from_its_name() {
-        let mut seen = std::collections::BTreeSet::new();
-        for site in sites() {
-            let planted: Planted = format!("{site}:7").parse().unwrap();
-            assert_eq!((planted.site, planted.left.load(Ordering::Relaxed)), (site, 7));
-            assert!(seen.insert(site), "{site} is listed twice");
-        }
-    }
-
-    #[test]
-    fn nonsense_is_rejected_with_an_example() {
-        for text in ["", "segment", "segment/write:3", "segment/sync/half:1", "votes/write/half:0"]
-        {
-            let rejected = text.parse::<Planted>().unwrap_err();
-            assert!(rejected.contains(EXAMPLE), "{rejected}");
-        }
-    }
+    let parsed = text.split(',').map(|one| parse(one).unwrap_or_else(|err| panic!("{err}")));
+    parsed.map(|(site, count)| Planted { site, left: count.into() }).collect()
 }

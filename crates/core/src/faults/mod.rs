@@ -115,22 +115,3 @@ impl Failing {
         })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn list_of_faults_is_read_and_nonsense_is_refused() {
-        let faults = Faults::parse("fdatasync-delay=20ms,eio=votes/sync:2").unwrap();
-        assert_eq!(faults.fdatasync_delay_ms.load(Ordering::Relaxed), 20);
-        assert!(faults.check(Target::Votes, "sync").is_ok(), "the second time, not the first");
-        assert!(faults.check(Target::Segment, "sync").is_ok());
-        assert_eq!(faults.check(Target::Votes, "sync").unwrap_err().raw_os_error(), Some(EIO));
-        assert!(faults.check(Target::Votes, "sync").is_ok(), "once");
-        for text in ["x", "fdatasync-delay=5", "eio=votes/sync", "eio=votes/sync:0", "eio=a/b:1"] {
-            assert!(Faults::parse(text).is_err(), "{text}");
-        }
-        assert!(Faults::parse("eio=replica/append:1").is_err(), "that is no step of a disk");
-    }
-}
