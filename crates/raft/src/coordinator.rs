@@ -2,7 +2,6 @@
 //! transactional ids.
 
 use std::collections::BTreeSet;
-
 use std::sync::{Arc, RwLock};
 
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
