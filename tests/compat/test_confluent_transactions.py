@@ -1,10 +1,14 @@
 """Transactions with librdkafka, which speaks transaction protocol V1."""
 
+from contextlib import closing
+from threading import Thread
+
 import pytest
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 from harness.cli import Cli
+from harness.clusters import Cluster
 from harness.processes import TIMEOUT_S, wait_until
-from harness.rdkafka import Rdkafka, raises, unique
+from harness.rdkafka import Rdkafka, raises, result, unique
 from harness.transactions import has_open_transaction, values
 
 
@@ -52,6 +56,36 @@ def test_offsets_commit_and_abort_with_their_transaction(
     producer.send_offsets_to_transaction([TopicPartition(topic, 0, 8)], member, TIMEOUT_S)
     producer.abort_transaction(TIMEOUT_S)
     assert rdkafka.committed(group, topic) == {0: 3}
+
+
+@pytest.mark.tidelog_only
+def test_offsets_are_sent_after_the_group_coordinator_was_killed(own_cluster: Cluster) -> None:
+    with closing(Rdkafka(own_cluster.bootstrap)) as rdkafka:
+        topic, group = rdkafka.create_topic(), unique("group")
+        member = rdkafka.consumer(group).consumer_group_metadata()
+        producer = begin(rdkafka, unique("id"))
+        producer.send_offsets_to_transaction([TopicPartition(topic, 0, 1)], member, TIMEOUT_S)
+        producer.commit_transaction(TIMEOUT_S)
+
+        coordinator = result(rdkafka.admin.describe_consumer_groups([group])).coordinator.id
+        own_cluster.brokers[coordinator].kill()
+
+        def knows_of_the_kill() -> bool:
+            partition = producer.list_topics(timeout=TIMEOUT_S).topics[topic].partitions[0]
+            return coordinator not in partition.isrs
+
+        wait_until(knows_of_the_kill, "the producer to refresh its metadata")
+        producer.begin_transaction()
+        # This call ignores its timeout if it hangs, so it needs its own thread.
+        offsets = [TopicPartition(topic, 0, 2)]
+        send = Thread(
+            target=producer.send_offsets_to_transaction, args=(offsets, member), daemon=True
+        )
+        send.start()
+        send.join(TIMEOUT_S)
+        assert not send.is_alive()
+        producer.commit_transaction(TIMEOUT_S)
+        assert rdkafka.committed(group, topic) == {0: 2}
 
 
 def test_a_fenced_producer_cannot_commit(rdkafka: Rdkafka, topic: str) -> None:

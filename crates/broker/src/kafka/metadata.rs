@@ -31,6 +31,12 @@ const NEVER_AUTO_CREATED: [&str; 3] =
 /// How long a `Metadata` request waits for the topics that it auto-created to elect leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long `Metadata` still lists a broker that is down. This is Kafka's session timeout for
+/// brokers. librdkafka stops reconnecting to a broker that is not listed, but only a failed
+/// reconnect makes `send_offsets_to_transaction` look up the group's coordinator again. That call
+/// would otherwise hang (librdkafka issue 5511).
+const DOWN_BROKER_LISTED_FOR: Duration = Duration::from_secs(9);
+
 /// The value of `endpoint_type` that asks for brokers instead of controllers (KIP-919).
 const BROKERS_ENDPOINT: i8 = 1;
 
@@ -65,13 +71,13 @@ pub(super) async fn metadata(
         let resource = Resource::Topic(topic.name.as_deref().unwrap_or_default());
         topic.topic_authorized_operations = authorized_operations(&cx.session, resource);
     }
-    // List the live brokers, and also every broker that the response names as a leader. A leader
-    // may have just died, but clients fail if a leader is missing from the broker list.
+    // Clients fail if a leader is missing from the broker list, even one that has just died.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let leaders: BTreeSet<i32> = partitions.map(|partition| partition.leader_id).collect();
     let brokers = cx.session.brokers()?;
-    let listed =
-        brokers.all.into_iter().filter(|it| it.is_live || leaders.contains(&node_id(it.id)));
+    let listed = brokers.all.into_iter().filter(|broker| {
+        broker.down_for < DOWN_BROKER_LISTED_FOR || leaders.contains(&node_id(broker.id))
+    });
     let describe = |BrokerAddress { id, address, rack, .. }| MetadataResponseBroker {
         node_id: node_id(id),
         host: address.host,

@@ -1,5 +1,6 @@
 //! Logs when another broker goes down or comes back, and when a link starts or stops working in
-//! only one direction. Every broker logs what it observes itself, once per change.
+//! only one direction. Every broker logs what it observes itself, once per change, and records when
+//! each broker went down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ pub(crate) async fn log_changes(cluster: Arc<Cluster>) {
     let mut one_way = BTreeSet::new();
     loop {
         log_brokers(&cluster, &mut down_since);
+        cluster.down_since.send_replace(down_since.clone());
         log_links(&cluster, &mut one_way);
         tokio::select! {
             biased;

@@ -20,11 +20,10 @@ use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::propose::{rejected, unexpected};
-use crate::config::Config;
-
 use crate::bootstrap::identity::Identity;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::view::View;
+use crate::config::Config;
 use crate::controller::down_brokers::DownBrokers;
 use crate::network::Endpoint;
 use crate::peer::connections::Peers;
@@ -48,6 +47,8 @@ pub(crate) struct Cluster {
     pub(crate) reopen: Notify,
     /// How long each unreachable broker has been down. `None` unless this broker is the controller.
     pub(crate) down_brokers: watch::Sender<Option<DownBrokers>>,
+    /// When this broker noticed that each unreachable broker was down.
+    down_since: watch::Sender<BTreeMap<BrokerId, Instant>>,
     machine: watch::Receiver<Arc<Machine>>,
     /// When this broker began its last successful attempt to catch up with the controller's
     /// metadata.
@@ -81,6 +82,7 @@ impl Cluster {
             hosted: Hosted::default(),
             reopen: Notify::new(),
             down_brokers: watch::Sender::new(None),
+            down_since: watch::Sender::default(),
             peers,
             producer_ids: ProducerIds::default(),
             caught_up: Mutex::default(),
@@ -153,6 +155,11 @@ impl Cluster {
         let machine = self.machine();
         let is_dead = |broker: &&Broker| liveness.get(&broker.node()) == Some(&PeerStatus::Dead);
         machine.brokers().filter(is_dead).map(|broker| broker.id).collect()
+    }
+
+    /// How long this broker has considered `broker` dead. Zero if it does not.
+    pub(crate) fn down_for(&self, broker: BrokerId) -> Duration {
+        self.down_since.borrow().get(&broker).map_or(Duration::ZERO, Instant::elapsed)
     }
 
     /// The advertised address of a broker's listener.

@@ -1,5 +1,7 @@
 //! `Metadata`.
 
+use std::time::Duration;
+
 use tidelog_kafka::code;
 use tidelog_kafka::messages::MetadataRequest;
 
@@ -44,20 +46,26 @@ async fn empty_list_means_all_topics_only_in_version_0() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopped_broker_leaves_the_broker_list_and_the_isr() {
+async fn stopped_broker_leaves_the_isr_and_later_the_broker_list() {
     let mut cluster = start(3, 1).await;
     let mut client = Client::connect(&cluster, 1).await;
     cluster.stop(3).await;
+    let mut was_listed_while_offline = false;
     let without_it = async {
         loop {
             let mut response = client.call(12, &metadata_request(&[TOPIC], false)).await;
             let partition = response.topics.remove(0).partitions.remove(0);
-            if response.brokers.len() == 2 && partition.offline_replicas == [3] {
-                return (response.controller_id, partition);
+            if partition.offline_replicas == [3] {
+                if response.brokers.len() == 2 {
+                    return (response.controller_id, partition);
+                }
+                was_listed_while_offline = true;
             }
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     let (controller, mut partition) = tokio::time::timeout(WAIT_MAX, without_it).await.unwrap();
+    assert!(was_listed_while_offline);
     partition.isr_nodes.sort_unstable();
     assert_eq!(
         (controller, partition.replica_nodes.len(), partition.isr_nodes),

@@ -43,6 +43,8 @@ pub struct BrokerAddress {
     pub rack: Option<String>,
     /// Whether the responding broker can reach it.
     pub is_live: bool,
+    /// How long the responding broker has considered it dead. Zero if it does not.
+    pub down_for: Duration,
 }
 
 /// A topic, as a client names it.
@@ -103,7 +105,9 @@ impl Session {
             let at = broker.address(self.listener().as_str())?;
             let address = HostPort { host: at.host.clone(), port: at.port };
             let (id, rack) = (broker.id, broker.rack.clone());
-            Some(BrokerAddress { id, address, rack, is_live: live.contains(&id) })
+            let is_live = live.contains(&id);
+            let down_for = if is_live { Duration::ZERO } else { cluster.down_for(id) };
+            Some(BrokerAddress { id, address, rack, is_live, down_for })
         };
         let all: Vec<_> = machine.brokers().filter_map(describe).collect();
         if !all.iter().any(|broker| broker.id == cluster.me.broker) {
