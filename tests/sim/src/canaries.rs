@@ -170,10 +170,28 @@ fn outcome(test: Test, canary: Option<&str>) -> Result<bool, String> {
     command.env_remove(VARIABLE).envs(canary.map(|canary| (VARIABLE, canary)));
     let ended = command.output().map_err(|err| err.to_string())?;
     let text = String::from_utf8_lossy(&ended.stdout);
-    let mut lines = text.lines().filter(|line| line.contains(test.name));
-    match lines.next() {
-        Some(line) if line.ends_with("ok") && ended.status.success() => Ok(true),
-        Some(line) if line.ends_with("FAILED") => Ok(false),
+    match result_of(test.name, &text) {
+        Some("ok") if ended.status.success() => Ok(true),
+        Some("FAILED") => Ok(false),
         _ => Err(format!("it did not run: {}", String::from_utf8_lossy(&ended.stderr))),
+    }
+}
+
+/// Finds the result of a test, such as `ok`, in the output of `cargo test`.
+fn result_of<'a>(test: &str, output: &'a str) -> Option<&'a str> {
+    let mut results = output.lines().filter_map(|line| line.split_once(" ... "));
+    results.find(|(name, _)| name.contains(test)).map(|(_, result)| result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warning_about_a_slow_test_is_not_its_result() {
+        let warning = "test log::slow has been running for over 60 seconds\n";
+        assert_eq!(result_of("slow", warning), None);
+        let output = format!("{warning}test log::other ... ok\ntest log::slow ... FAILED\n");
+        assert_eq!(result_of("slow", &output), Some("FAILED"));
     }
 }
