@@ -71,7 +71,8 @@ pub(super) async fn metadata(
         let resource = Resource::Topic(topic.name.as_deref().unwrap_or_default());
         topic.topic_authorized_operations = authorized_operations(&cx.session, resource);
     }
-    // Clients fail if a leader is missing from the broker list, even one that has just died.
+    // The response lists every leader that it names, even one that is down, because clients fail
+    // if a leader is missing from the broker list.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
     let leaders: BTreeSet<i32> = partitions.map(|partition| partition.leader_id).collect();
     let brokers = cx.session.brokers()?;

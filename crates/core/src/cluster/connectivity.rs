@@ -2,7 +2,7 @@
 //! only one direction. Every broker logs what it observes itself, once per change, and records when
 //! each broker went down.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +19,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Logs changes until the broker stops.
 pub(crate) async fn log_changes(cluster: Arc<Cluster>) {
     let mut liveness = cluster.node.liveness_changes();
-    let mut down_since = BTreeMap::new();
     let mut one_way = BTreeSet::new();
     loop {
-        log_brokers(&cluster, &mut down_since);
-        cluster.down_since.send_replace(down_since.clone());
+        log_brokers(&cluster);
         log_links(&cluster, &mut one_way);
         tokio::select! {
             biased;
@@ -33,23 +31,27 @@ pub(crate) async fn log_changes(cluster: Arc<Cluster>) {
     }
 }
 
-fn log_brokers(cluster: &Cluster, down_since: &mut BTreeMap<BrokerId, Instant>) {
-    for broker in cluster.dead_brokers() {
-        down_since.entry(broker).or_insert_with(|| {
-            warn!(%broker, "broker is down or unreachable");
-            Instant::now()
-        });
-    }
-    if down_since.is_empty() {
+fn log_brokers(cluster: &Cluster) {
+    let dead = cluster.dead_brokers();
+    if dead.is_empty() && cluster.down_since.borrow().is_empty() {
         return;
     }
-    let (machine, live) = (cluster.machine(), cluster.live_brokers());
-    down_since.retain(|broker, since| {
-        let is_back = live.contains(broker);
-        if is_back {
-            info!(%broker, down_ms = since.elapsed().as_millis() as u64, "broker is back");
+    let live = cluster.live_brokers();
+    let machine = cluster.machine();
+    cluster.down_since.send_modify(|down_since| {
+        for broker in dead {
+            down_since.entry(broker).or_insert_with(|| {
+                warn!(%broker, "broker is down or unreachable");
+                Instant::now()
+            });
         }
-        !is_back && machine.broker(*broker).is_some()
+        down_since.retain(|broker, since| {
+            let is_back = live.contains(broker);
+            if is_back {
+                info!(%broker, down_ms = since.elapsed().as_millis() as u64, "broker is back");
+            }
+            !is_back && machine.broker(*broker).is_some()
+        });
     });
 }
 
