@@ -84,6 +84,6 @@ pub use record::{HEADERS_MAX, Header, HeaderName, Record};
 pub use records::{Records, records};
 pub use shared::SharedBatch;
 pub use split::{Split, split};
-pub use stamp::{set_producer, stamp, stamp_in_place};
+pub use stamp::{set_producer, stamp, stamp_in_place, vouch};
 pub use validate::{Rules, validate};
 pub use view::{Batch, BatchView, TimestampType};

@@ -103,11 +103,25 @@ pub enum Canary {
     KeyReadSkipsIndexing,
     /// A retried append is not recognized by its id.
     AppendIdIgnored,
+    /// A record's TTL starts at its producer's timestamp.
+    TtlFromProducerClock,
+    /// A queue's length limit counts offsets instead of records.
+    OffsetsCountedAsRecords,
+    /// A queue that did not create its topic is not protected from retention.
+    ProtectionNeedsOwnership,
+    /// A record that cannot be dead-lettered keeps holding back its key.
+    SetAsideBlocksKey,
+    /// A redrive revives whichever record a dead letter's headers name.
+    RedriveTrustsHeaders,
+    /// The internal writer does not check the topic that it writes to.
+    DestinationNotAuthorized,
+    /// A topic with `key.hash` accepts a key in the wrong partition.
+    MisplacedKeyAccepted,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 51] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -152,6 +166,13 @@ impl Canary {
         Self::ConditionIgnoresBatch,
         Self::KeyReadSkipsIndexing,
         Self::AppendIdIgnored,
+        Self::TtlFromProducerClock,
+        Self::OffsetsCountedAsRecords,
+        Self::ProtectionNeedsOwnership,
+        Self::SetAsideBlocksKey,
+        Self::RedriveTrustsHeaders,
+        Self::DestinationNotAuthorized,
+        Self::MisplacedKeyAccepted,
     ];
 
     /// Finds a bug by name, ignoring case.

@@ -53,6 +53,10 @@ impl FeatureLevel {
     /// The metadata holds schemas, and topics may validate their records.
     pub const SCHEMAS: Self = Self(14);
 
+    /// Topics may protect their queues and name their key hash, and queues store their drop
+    /// counters.
+    pub const PROTECTION: Self = Self(15);
+
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {
@@ -81,7 +85,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 14] = [
+pub const FEATURES: [Feature; 15] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -151,6 +155,11 @@ pub const FEATURES: [Feature; 14] = [
         level: FeatureLevel::SCHEMAS,
         name: "schemas",
         allows: "the schema registry, and topics that validate their records",
+    },
+    Feature {
+        level: FeatureLevel::PROTECTION,
+        name: "protection",
+        allows: "the topic configs queue.protection and key.hash, and durable drop counters for queues",
     },
 ];
 

@@ -1,4 +1,78 @@
-//! The hash that maps a record key to a partition, shared by clients and brokers.
+//! The hashes that map a record key to a partition, shared by clients and brokers.
+
+/// A value of the topic config `key.hash`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyHash {
+    /// The default of Tidelog's clients and of Kafka's Java client.
+    #[default]
+    Murmur2,
+    /// The default of librdkafka.
+    Crc32,
+}
+
+impl KeyHash {
+    /// Looks up a hash by its value in `key.hash`.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        [Self::Murmur2, Self::Crc32].into_iter().find(|hash| hash.name() == name)
+    }
+
+    /// The value of `key.hash`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Murmur2 => "murmur2",
+            Self::Crc32 => "crc32",
+        }
+    }
+
+    /// The value of librdkafka's setting `partitioner` that uses this hash.
+    #[must_use]
+    pub const fn librdkafka_partitioner(self) -> &'static str {
+        match self {
+            Self::Murmur2 => "murmur2_random",
+            Self::Crc32 => "consistent_random",
+        }
+    }
+
+    /// Returns the partition of `key`. `partitions` must not be 0.
+    #[must_use]
+    pub fn partition(self, key: &[u8], partitions: u32) -> u32 {
+        match self {
+            Self::Murmur2 => partition_for_key(key, partitions),
+            Self::Crc32 => crc32fast::hash(key) % partitions,
+        }
+    }
+}
+
+/// Tells which keys belong in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyPlacement {
+    /// The topic's hash.
+    pub hash: KeyHash,
+    /// The partition.
+    pub partition: u32,
+    /// The topic's number of partitions.
+    pub partitions: u32,
+}
+
+impl KeyPlacement {
+    /// Describes `partition` of a topic with `partitions` partitions.
+    #[must_use]
+    pub const fn new(hash: KeyHash, partition: u32, partitions: u32) -> Self {
+        Self { hash, partition, partitions }
+    }
+
+    /// Returns the partition that `key` belongs in, if that is another one. librdkafka spreads
+    /// empty keys at random, so they belong anywhere.
+    #[must_use]
+    pub fn other_partition(self, key: &[u8]) -> Option<u32> {
+        let expected = self.hash.partition(key, self.partitions);
+        (expected != self.partition && !key.is_empty()).then_some(expected)
+    }
+}
 
 /// Returns the partition that Kafka's producers choose for `key` in a topic with `partitions`
 /// partitions. `partitions` must not be 0.
@@ -35,6 +109,11 @@ pub fn murmur2(bytes: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn crc32_is_the_ieee_checksum() {
+        assert_eq!(KeyHash::Crc32.partition(b"123456789", u32::MAX), 0xcbf4_3926);
+    }
 
     /// The test vectors from Kafka's own test suite.
     #[test]

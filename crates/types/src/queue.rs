@@ -4,6 +4,11 @@
 
 use std::time::Duration;
 
+use crate::batch::BATCH_BYTES_MAX;
+
+/// Delays a record by this many milliseconds from its append. It overrides [`DELIVER_AT`].
+pub const DELAY: &str = "tidelog-delay-ms";
+
 /// Delays a record until this time, in milliseconds since the Unix epoch.
 pub const DELIVER_AT: &str = "tidelog-deliver-at";
 
@@ -12,6 +17,9 @@ pub const TTL: &str = "tidelog-ttl-ms";
 
 /// The id by which a queue with a deduplication window recognizes a repeated record.
 pub const ID: &str = "tidelog-id";
+
+/// The user who sent the record. A queue delivers this header only if the broker has verified it.
+pub const VERIFIED_USER: &str = "tidelog-verified-user";
 
 /// The topic that a dead letter came from.
 pub const DEAD_LETTER_TOPIC: &str = "dlq.original.topic";
@@ -41,3 +49,86 @@ pub const RECORDS_PER_CALL_MAX: usize = 1_000;
 
 /// A worker's error text is truncated to this many bytes.
 pub const ERROR_BYTES_MAX: usize = 1_000;
+
+/// The bytes that a record can gain when it becomes a dead letter.
+pub const DEAD_LETTER_HEADER_BYTES: usize = 16 << 10;
+
+/// The largest record that a queue delivers, uncompressed. With its dead-letter headers and its
+/// framing, it fits into one batch and into one gRPC response.
+pub const RECORD_BYTES_MAX: usize = BATCH_BYTES_MAX - 4 * DEAD_LETTER_HEADER_BYTES;
+
+/// Why a queue gave up a record without an ack or a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum DropReason {
+    /// A worker rejected it, and the queue discards its dead letters.
+    Rejected,
+    /// It failed too often, and the queue discards its dead letters.
+    DeliveryLimit,
+    /// Its TTL passed, and the queue discards such records.
+    Expired,
+    /// The queue was too long, and discards its dead letters.
+    MaxLength,
+    /// The dead-letter exchange routed it to no queue, or only in a cycle.
+    Unroutable,
+    /// A purge finished it.
+    Purged,
+    /// A seek moved past it.
+    Skipped,
+    /// Retention or a trim deleted it.
+    Deleted,
+    /// Compaction deleted it.
+    Compacted,
+    /// The queue was full, and refused it.
+    Refused,
+    /// Its id was known, so it was not written.
+    Duplicate,
+}
+
+impl DropReason {
+    /// All reasons. Stored data refers to a reason by its position here.
+    pub const ALL: &'static [Self] = &[
+        Self::Rejected,
+        Self::DeliveryLimit,
+        Self::Expired,
+        Self::MaxLength,
+        Self::Unroutable,
+        Self::Purged,
+        Self::Skipped,
+        Self::Deleted,
+        Self::Compacted,
+        Self::Refused,
+        Self::Duplicate,
+    ];
+
+    /// The name in metrics and in `tidelog queue describe`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Rejected => "rejected",
+            Self::DeliveryLimit => "delivery_limit",
+            Self::Expired => "expired",
+            Self::MaxLength => "maxlen",
+            Self::Unroutable => "unroutable",
+            Self::Purged => "purged",
+            Self::Skipped => "skipped",
+            Self::Deleted => "deleted",
+            Self::Compacted => "compacted",
+            Self::Refused => "refused",
+            Self::Duplicate => "duplicate",
+        }
+    }
+
+    /// Looks up a reason by its name.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|reason| reason.name() == name)
+    }
+
+    /// Whether the count is an upper bound. The queue had not read these records, so it counts
+    /// their offsets, which can include transaction markers and aborted records.
+    #[must_use]
+    pub const fn is_estimated(self) -> bool {
+        matches!(self, Self::Purged | Self::Skipped | Self::Deleted | Self::Compacted)
+    }
+}

@@ -20,6 +20,16 @@ impl Log {
     /// Returns at least one batch if there is any, and up to `bytes_max` bytes. The first batch may
     /// start before `from`.
     pub fn read(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Read, Error> {
+        self.read_shared(from, until, bytes_max).map(|batches| Read::copied(batches, from))
+    }
+
+    /// Like [`Log::read`], but the batches have their append times, and cached ones are not copied.
+    pub fn read_shared(
+        &self,
+        from: Offset,
+        until: Offset,
+        bytes_max: usize,
+    ) -> Result<Vec<SharedBatch>, Error> {
         self.retry_gone(|| self.try_read(from, until, bytes_max))
     }
 
@@ -50,9 +60,14 @@ impl Log {
         self.state().cached_at_offset(offset).is_some()
     }
 
-    fn try_read(&self, from: Offset, until: Offset, bytes_max: usize) -> Result<Read, Error> {
-        if let Some(read) = self.read_in_memory(from, until, bytes_max) {
-            return Ok(read);
+    fn try_read(
+        &self,
+        from: Offset,
+        until: Offset,
+        bytes_max: usize,
+    ) -> Result<Vec<SharedBatch>, Error> {
+        if let Some(batches) = self.share_cached(from, until, bytes_max) {
+            return Ok(batches);
         }
         let (end, segment) = {
             let state = self.state();
@@ -63,7 +78,7 @@ impl Log {
             }
             let end = until.min(written_end);
             if from >= end {
-                return Ok(Read { batches: Vec::new(), next: from });
+                return Ok(Vec::new());
             }
             (end, state.segment_from(from))
         };
@@ -76,7 +91,7 @@ impl Log {
         from: Offset,
         end: Offset,
         bytes_max: usize,
-    ) -> Result<Read, Error> {
+    ) -> Result<Vec<SharedBatch>, Error> {
         let chunk = bytes_max.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX);
         let scanner = segment.seek(chunk, |points| points.by_offset(from))?;
         // The segment's index is sparse, so the scan may start a little before offset `from`. Make
@@ -84,7 +99,8 @@ impl Log {
         let scanner = scanner.at_once(chunk + CHUNK_BYTES);
         let mut budget = ByteBudget(bytes_max);
         let mut last_bytes = 0;
-        let mut read = Read { batches: Vec::new(), next: from };
+        let mut batches = Vec::new();
+        let mut next = from;
         self.walk(segment, scanner, chunk, |_, entry| {
             if entry.envelope.header.void {
                 return true;
@@ -93,19 +109,20 @@ impl Log {
                 if info.next_offset() <= from {
                     continue;
                 }
-                let fits = budget.take(bytes.len()) || read.batches.is_empty();
+                let fits = budget.take(bytes.len()) || batches.is_empty();
                 if info.next_offset() > end || !fits {
                     return false;
                 }
-                read.batches.push(bytes.clone());
-                read.next = info.next_offset();
+                let append_time = entry.envelope.header.append_time;
+                batches.push(SharedBatch::stamped(bytes.clone()).appended_at(append_time));
+                next = info.next_offset();
                 last_bytes = bytes.len();
             }
             // Continue only if the size limit leaves room for another batch as large as the last
             // one. Otherwise the next batch is unlikely to fit, and reading it would waste I/O.
-            read.next < end && budget.0 >= last_bytes
+            next < end && budget.0 >= last_bytes
         })?;
-        Ok(read)
+        Ok(batches)
     }
 
     /// The time at which the leader appended the record at `offset`. Returns `None` if the offset
@@ -248,7 +265,8 @@ impl State {
                     return Some(batches);
                 }
                 let epoch = cached.header.position.term.to_leader_epoch();
-                batches.push(SharedBatch::new(bytes.clone(), info.base_offset, epoch));
+                let batch = SharedBatch::new(bytes.clone(), info.base_offset, epoch);
+                batches.push(batch.appended_at(cached.header.append_time));
             }
         }
         Some(batches)

@@ -2,7 +2,7 @@
 
 use super::layout;
 use super::record::Walk;
-use super::{BatchError, BatchView, Codec, Info, TimestampType};
+use super::{BatchError, BatchView, Codec, Info, Rules, TimestampType};
 use crate::ProducerEpoch;
 
 /// The size of the smallest possible record: one byte each for the length, attributes, timestamp
@@ -36,7 +36,7 @@ pub struct Limits {
 /// # Errors
 /// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.
 pub fn check(bytes: &[u8], limits: &Limits) -> Result<Info, BatchError> {
-    let batch = check_header(bytes, limits.batch_bytes_max, false)?;
+    let batch = check_header(bytes, &Rules::new(limits.batch_bytes_max, 0))?;
     if batch.codec() == Codec::None {
         check_records(&batch)?;
     }
@@ -44,18 +44,18 @@ pub fn check(bytes: &[u8], limits: &Limits) -> Result<Info, BatchError> {
 }
 
 /// Checks the size, the checksum and the header fields of a produced batch.
-pub(super) fn check_header(
-    bytes: &[u8],
-    bytes_max: usize,
-    is_transactional: bool,
-) -> Result<BatchView<'_>, BatchError> {
+pub(super) fn check_header<'a>(
+    bytes: &'a [u8],
+    rules: &Rules,
+) -> Result<BatchView<'a>, BatchError> {
+    let bytes_max = rules.batch_bytes_max;
     // Check the size first, so that no CPU is spent on the checksum of an oversized batch.
     if bytes.len() > bytes_max {
         return Err(BatchError::TooLarge { bytes: bytes.len(), bytes_max });
     }
     verify_crc(bytes)?;
     let batch = BatchView::new(bytes)?;
-    check_attributes(&batch, is_transactional)?;
+    check_attributes(&batch, rules)?;
     check_count(&batch)?;
     check_producer(&batch)?;
     Ok(batch)
@@ -95,12 +95,14 @@ pub fn check_keys(bytes: &[u8], decompressed_bytes_max: usize) -> Result<(), Bat
     }
 }
 
-fn check_attributes(batch: &BatchView<'_>, is_transactional: bool) -> Result<(), BatchError> {
+fn check_attributes(batch: &BatchView<'_>, rules: &Rules) -> Result<(), BatchError> {
     const KNOWN: i16 = layout::CODEC_BITS
         | layout::LOG_APPEND_TIME_BIT
         | layout::TRANSACTIONAL_BIT
         | layout::CONTROL_BIT;
     let attributes = batch.attributes();
+    let is_transactional = rules.is_transactional;
+    let known = if rules.may_be_vouched { KNOWN | layout::VOUCHED_BIT } else { KNOWN };
     let reject = |mark| Err(BatchError::Attributes { attributes, mark });
     if batch.is_control() {
         return reject("control");
@@ -112,7 +114,7 @@ fn check_attributes(batch: &BatchView<'_>, is_transactional: bool) -> Result<(),
     if is_transactional && !(batch.is_transactional() && batch.info().has_producer()) {
         return Err(BatchError::NotTransactional);
     }
-    if attributes & !KNOWN != 0 {
+    if attributes & !known != 0 {
         return reject("with an unknown bit");
     }
     if batch.timestamp_type() == TimestampType::LogAppend {

@@ -3,6 +3,7 @@
 use thiserror::Error;
 
 use super::Codec;
+use crate::partitioner::KeyPlacement;
 use crate::{ErrorCode, Kind};
 
 /// Why a record batch was rejected, or could not be built.
@@ -129,6 +130,36 @@ pub enum BatchError {
     /// The request has a transactional id, but the batch is not transactional.
     #[error("batch of a transactional request needs the transactional attribute and a producer id")]
     NotTransactional,
+    /// A record is too large for the topic's queues.
+    #[error(
+        "record {index} of the batch has {bytes} bytes uncompressed, but a queue delivers at most \
+         {bytes_max}"
+    )]
+    RecordTooLarge {
+        /// The position of the record in its batch, counted from zero.
+        index: u32,
+        /// The size of the record.
+        bytes: usize,
+        /// The maximum size allowed.
+        bytes_max: usize,
+    },
+    /// A record's key belongs in another partition.
+    #[error(
+        "the key of record {index} belongs in partition {expected}, not {}, because the topic has \
+         key.hash={}: set the producer's partitioner to match (partitioner={} in librdkafka), or \
+         change key.hash",
+        placement.partition,
+        placement.hash.name(),
+        placement.hash.librdkafka_partitioner()
+    )]
+    Misplaced {
+        /// The position of the record in its batch, counted from zero.
+        index: u32,
+        /// The partition of the key.
+        expected: u32,
+        /// The partition that the batch was sent to.
+        placement: KeyPlacement,
+    },
 }
 
 impl BatchError {
@@ -144,7 +175,7 @@ impl BatchError {
             // Magic 0 and 1 are Kafka's obsolete message formats.
             Self::Magic { magic: 0 | 1 } => ErrorCode::InvalidRecord,
             Self::Magic { .. } => ErrorCode::CorruptMessage,
-            Self::TooLarge { .. } => ErrorCode::MessageTooLarge,
+            Self::TooLarge { .. } | Self::RecordTooLarge { .. } => ErrorCode::MessageTooLarge,
             Self::Codec { .. } => ErrorCode::UnsupportedCompression,
             Self::Timestamp { .. } | Self::TimestampOutOfRange { .. } => {
                 ErrorCode::InvalidTimestamp
@@ -153,6 +184,7 @@ impl BatchError {
             | Self::Attributes { .. }
             | Self::Producer { .. }
             | Self::NotTransactional
+            | Self::Misplaced { .. }
             | Self::Record { .. } => ErrorCode::InvalidRecord,
         }
     }

@@ -37,6 +37,8 @@ pub(super) const CODEC_BITS: i16 = 0b111;
 pub(super) const LOG_APPEND_TIME_BIT: i16 = 1 << 3;
 pub(super) const TRANSACTIONAL_BIT: i16 = 1 << 4;
 pub(super) const CONTROL_BIT: i16 = 1 << 5;
+/// Tidelog's own attribute; see [`super::vouch`]. Kafka assigns its bits from the low end.
+pub(super) const VOUCHED_BIT: i16 = 1 << 14;
 
 /// The raw bytes of a batch header. Its fields have not been validated.
 pub(super) type Head = [u8; HEADER_BYTES];

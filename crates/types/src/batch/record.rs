@@ -119,6 +119,15 @@ pub(super) struct Span {
 }
 
 impl Span {
+    /// An upper bound on the record's size in any protocol, which allows for the framing of each
+    /// field.
+    pub(super) fn bytes(&self) -> usize {
+        const FIELD_BYTES: usize = 12;
+        let length = |field: &Option<Range<usize>>| field.as_ref().map_or(0, Range::len);
+        let content = length(&self.key) + length(&self.value) + self.headers.len();
+        content + FIELD_BYTES * (3 + self.header_count)
+    }
+
     /// Builds the record without copying, from slices of `block`, the batch's uncompressed records.
     pub(super) fn record(self, block: &Bytes) -> Record {
         let slice = |range: Range<usize>| block.slice(range);

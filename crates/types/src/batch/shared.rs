@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::layout::{self, HEADER_BYTES, Head, STAMP_BYTES};
 use super::{BatchKind, Codec, Info, marker};
-use crate::{Offset, ProducerId};
+use crate::{Offset, ProducerId, Timestamp};
 
 /// A validated batch, together with the base offset and leader epoch that the log gave it.
 ///
@@ -15,6 +15,7 @@ use crate::{Offset, ProducerId};
 pub struct SharedBatch {
     stamp: [u8; STAMP_BYTES],
     bytes: Bytes,
+    append_time: Option<Timestamp>,
 }
 
 impl SharedBatch {
@@ -26,7 +27,7 @@ impl SharedBatch {
     #[must_use]
     pub fn new(bytes: Bytes, base_offset: Offset, leader_epoch: i32) -> Self {
         assert!(bytes.len() >= HEADER_BYTES, "a stored batch has a header");
-        Self { stamp: super::stamp(&bytes, base_offset, leader_epoch), bytes }
+        Self { stamp: super::stamp(&bytes, base_offset, leader_epoch), bytes, append_time: None }
     }
 
     /// A batch whose bytes already have its base offset and leader epoch.
@@ -36,7 +37,21 @@ impl SharedBatch {
     #[must_use]
     pub fn stamped(bytes: Bytes) -> Self {
         assert!(bytes.len() >= HEADER_BYTES, "a stored batch has a header");
-        Self { stamp: *bytes.first_chunk().expect("the stamp is part of the header"), bytes }
+        let stamp = *bytes.first_chunk().expect("the stamp is part of the header");
+        Self { stamp, bytes, append_time: None }
+    }
+
+    /// Adds the time at which the leader appended the batch.
+    #[must_use]
+    pub const fn appended_at(mut self, time: Timestamp) -> Self {
+        self.append_time = Some(time);
+        self
+    }
+
+    /// When the leader appended the batch. Every batch that was read from a log has this time.
+    #[must_use]
+    pub const fn append_time(&self) -> Option<Timestamp> {
+        self.append_time
     }
 
     /// The size of the batch in bytes.

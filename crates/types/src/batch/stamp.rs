@@ -51,6 +51,20 @@ pub fn set_producer(
     Ok(batch.freeze())
 }
 
+/// Marks a batch that a broker has built for a queue, which shows that the broker has verified its
+/// records' [senders](crate::queue::VERIFIED_USER). No client may set this attribute, and consumers
+/// ignore it.
+///
+/// # Errors
+/// If `batch` is not exactly one batch.
+pub fn vouch(batch: Bytes) -> Result<Bytes, BatchError> {
+    let attributes = BatchView::new(&batch)?.attributes() | layout::VOUCHED_BIT;
+    let mut batch = BytesMut::from(batch);
+    layout::put(&mut batch, layout::ATTRIBUTES, attributes.to_be_bytes());
+    layout::seal(&mut batch);
+    Ok(batch.freeze())
+}
+
 pub(super) fn put_producer(batch: &mut [u8], producer: Option<(ProducerId, ProducerEpoch, i32)>) {
     let (id, epoch, base_sequence) =
         producer.unwrap_or((ProducerId::NONE, ProducerEpoch::NONE, -1));

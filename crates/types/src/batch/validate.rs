@@ -3,9 +3,10 @@
 use bytes::{Bytes, BytesMut};
 
 use super::check::check_header;
-use super::record::Walk;
+use super::record::{Span, Walk};
 use super::{Batch, BatchError, BatchView, Codec, codec, layout};
 use crate::Timestamp;
+use crate::partitioner::KeyPlacement;
 
 /// The value that marks a record as having no timestamp. As in Kafka, it is exempt from the topic's
 /// limits on timestamps.
@@ -30,6 +31,12 @@ pub struct Rules {
     pub timestamp_max: Timestamp,
     /// Whether the batch must be transactional. If not, it must not be.
     pub is_transactional: bool,
+    /// Whether the batch comes from a broker, and so may be [vouched](super::vouch) for.
+    pub may_be_vouched: bool,
+    /// The largest record in bytes, uncompressed.
+    pub record_bytes_max: usize,
+    /// The keys that the partition accepts, if the topic has `key.hash`.
+    pub placement: Option<KeyPlacement>,
 }
 
 impl Rules {
@@ -44,6 +51,25 @@ impl Rules {
             timestamp_min: Timestamp(i64::MIN),
             timestamp_max: Timestamp(i64::MAX),
             is_transactional: false,
+            may_be_vouched: false,
+            record_bytes_max: usize::MAX,
+            placement: None,
+        }
+    }
+
+    fn check_size(&self, index: u32, record: &Span) -> Result<(), BatchError> {
+        let (bytes, bytes_max) = (record.bytes(), self.record_bytes_max);
+        if bytes > bytes_max {
+            return Err(BatchError::RecordTooLarge { index, bytes, bytes_max });
+        }
+        Ok(())
+    }
+
+    fn check_partition(&self, index: u32, key: &[u8]) -> Result<(), BatchError> {
+        let Some(placement) = self.placement else { return Ok(()) };
+        match placement.other_partition(key) {
+            Some(expected) => Err(BatchError::Misplaced { index, expected, placement }),
+            None => Ok(()),
         }
     }
 
@@ -76,7 +102,7 @@ impl Rules {
 /// # Errors
 /// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.
 pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
-    let view = check_header(&batch, rules.batch_bytes_max, rules.is_transactional)?;
+    let view = check_header(&batch, rules)?;
     let max_timestamp = match view.codec() {
         Codec::None => validate_records(&view, view.records_bytes(), rules)?,
         codec => {
@@ -119,6 +145,10 @@ fn validate_records(
             });
         }
         rules.check_timestamp(index, record.timestamp)?;
+        rules.check_size(index, &record)?;
+        if let Some(key) = record.key {
+            rules.check_partition(index, &records[key])?;
+        }
         max_timestamp = max_timestamp.max(record.timestamp);
     }
     Ok(max_timestamp)

@@ -125,6 +125,12 @@ impl<'a> BatchView<'a> {
         self.attributes() & layout::CONTROL_BIT != 0
     }
 
+    /// Whether a broker has [vouched](super::vouch) for the batch.
+    #[must_use]
+    pub fn is_vouched(&self) -> bool {
+        self.attributes() & layout::VOUCHED_BIT != 0
+    }
+
     /// The timestamp that the records' timestamp deltas are relative to.
     #[must_use]
     pub const fn base_timestamp(&self) -> Timestamp {
