@@ -118,6 +118,8 @@ CASES = {
     "MetadataService.DescribeCluster": EMPTY_REQUEST,
     "MetadataService.DescribeTopics": unknown_topic({"topics": ["missing"]}, Code.OK),
     "MetadataService.ListTopics": invalid({"max_topics": 2**31}),
+    "QueueBackupService.ExportQueue": UNKNOWN_QUEUE,
+    "QueueBackupService.ImportQueue": invalid({}),
     "QueueService.CreateQueue": Case(
         {"name": "a b"}, Code.INVALID_ARGUMENT, "INVALID_TOPIC_EXCEPTION"
     ),

@@ -633,7 +633,10 @@ pub struct DispatchRequest {
     #[prost(uint32, tag = "2")]
     pub partition: u32,
     /// The operation.
-    #[prost(oneof = "dispatch_request::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(
+        oneof = "dispatch_request::Operation",
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+    )]
     pub operation: ::core::option::Option<dispatch_request::Operation>,
 }
 /// Nested message and enum types in `DispatchRequest`.
@@ -653,7 +656,7 @@ pub mod dispatch_request {
         /// Returns the queue's progress.
         #[prost(message, tag = "6")]
         Inspect(super::InspectOperation),
-        /// Finishes the ready and delayed records below this offset.
+        /// Finishes the ready and delayed records below this offset. Superseded by `purge_before`.
         #[prost(uint64, tag = "7")]
         Purge(u64),
         /// Moves the queue to an encoded OffsetSpec.
@@ -665,7 +668,37 @@ pub mod dispatch_request {
         /// Appends the records whose ids are new.
         #[prost(message, tag = "10")]
         AppendUnique(super::AppendUniqueOperation),
+        /// Finishes the ready and delayed records before a boundary that an inspection has returned.
+        #[prost(message, tag = "11")]
+        PurgeBefore(super::QueueBoundary),
+        /// Returns the queue's checkpoint. The value is ignored.
+        #[prost(bool, tag = "12")]
+        Export(bool),
+        /// Replaces the queue's progress with an encoded QueueCheckpoint.
+        #[prost(bytes, tag = "13")]
+        Restore(::prost::bytes::Bytes),
     }
+}
+/// QueueBoundary is a position that splits no transaction. The records of the open transactions count
+/// as after it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueBoundary {
+    /// The offset.
+    #[prost(uint64, tag = "1")]
+    pub end: u64,
+    /// The transactions that were open there.
+    #[prost(message, repeated, tag = "2")]
+    pub open: ::prost::alloc::vec::Vec<BoundaryTransaction>,
+}
+/// BoundaryTransaction is a transaction that is open at a QueueBoundary.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BoundaryTransaction {
+    /// Its producer.
+    #[prost(int64, tag = "1")]
+    pub producer_id: i64,
+    /// The offset of its first record.
+    #[prost(uint64, tag = "2")]
+    pub first_offset: u64,
 }
 /// LeaseOperation waits for records and leases them. If the lease has records already, it returns those.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -733,6 +766,12 @@ pub struct InspectOperation {
     /// Whether this counts as a use of a queue that expires when it is unused.
     #[prost(bool, tag = "4")]
     pub touch: bool,
+    /// Records that were refused because the queue is full, for its drop counters.
+    #[prost(uint32, tag = "5")]
+    pub refused: u32,
+    /// Records that were not written because their id is known, for those counters too.
+    #[prost(uint32, tag = "6")]
+    pub duplicates: u32,
 }
 /// ReviveOperation makes finished records unfinished again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -740,6 +779,9 @@ pub struct ReviveOperation {
     /// Their offsets.
     #[prost(uint64, repeated, tag = "1")]
     pub offsets: ::prost::alloc::vec::Vec<u64>,
+    /// For each, a digest of its dead letter. The record is revived only if it has the same digest.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub digests: ::prost::alloc::vec::Vec<u64>,
 }
 /// AppendUniqueOperation appends records through the deduplication window.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -758,12 +800,18 @@ pub struct DispatchResponse {
     /// and 0 for the others, the number of purged records, or the number of records that can be leased.
     #[prost(uint64, repeated, tag = "2")]
     pub results: ::prost::alloc::vec::Vec<u64>,
-    /// For an inspection, an encoded QueuePartition.
+    /// For an inspection, an encoded QueuePartition. For an export, an encoded QueueCheckpoint.
     #[prost(bytes = "bytes", tag = "3")]
     pub progress: ::prost::bytes::Bytes,
     /// For an inspection, the partition's high watermark.
     #[prost(uint64, tag = "4")]
     pub end: u64,
+    /// For an inspection, that offset with the transactions that are open there.
+    #[prost(message, optional, tag = "5")]
+    pub boundary: ::core::option::Option<QueueBoundary>,
+    /// For an inspection, whether the leader is deleting the queue because it is unused.
+    #[prost(bool, tag = "6")]
+    pub is_being_deleted: bool,
 }
 /// LeasedRecord is a record under a lease.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -783,6 +831,9 @@ pub struct LeasedRecord {
     /// As in QueueDelivery.
     #[prost(int64, tag = "5")]
     pub first_delivery_time_ms: i64,
+    /// As in QueueDelivery.
+    #[prost(int64, optional, tag = "6")]
+    pub enqueue_time_ms: ::core::option::Option<i64>,
 }
 /// ReportAvailabilityRequest has no arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -796,6 +847,9 @@ pub struct ReportAvailabilityResponse {
     /// The replicas on this broker that block an election.
     #[prost(message, repeated, tag = "2")]
     pub waits: ::prost::alloc::vec::Vec<TornTailWait>,
+    /// As in ClusterHealthResponse, for the partitions that this broker leads.
+    #[prost(string, repeated, tag = "3")]
+    pub queue_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// TornTailWait is a replica that discarded an incomplete write, and waits for other voters to tell
 /// whether that write was committed.

@@ -636,6 +636,10 @@ pub struct ClusterHealthResponse {
     /// The brokers that offline partitions wait for after a torn tail.
     #[prost(message, repeated, tag = "17")]
     pub awaited_brokers: ::prost::alloc::vec::Vec<AwaitedBroker>,
+    /// One line for each queue partition that has set records aside, or has recently dropped or misplaced
+    /// some. At most 20. They don't affect `status`.
+    #[prost(string, repeated, tag = "18")]
+    pub queue_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// AwaitedBroker is a broker whose absence keeps Raft groups without a leader. Another replica of
 /// each has discarded an incomplete write (a torn tail), and this broker may hold the only copy.
@@ -8781,7 +8785,7 @@ pub struct QueueSettings {
     /// default is the queue's name followed by ".dlq".
     #[prost(string, optional, tag = "7")]
     pub dead_letter_queue: ::core::option::Option<::prost::alloc::string::String>,
-    /// How long Send recognizes a repeated tidelog-id header. At most one hour. By default, it doesn't.
+    /// How long Send recognizes a repeated tidelog-id header. At most 7 days. By default, it doesn't.
     #[prost(uint64, optional, tag = "8")]
     pub dedup_window_ms: ::core::option::Option<u64>,
 }
@@ -8800,12 +8804,16 @@ pub struct QueueSummary {
     /// The number of partitions.
     #[prost(uint32, tag = "4")]
     pub partitions: u32,
-    /// Whether the topic was created for the queue. Retention then keeps unfinished records.
+    /// Whether the topic was created for the queue, and is deleted with it.
     #[prost(bool, tag = "5")]
     pub owns_topic: bool,
     /// The settings.
     #[prost(message, optional, tag = "6")]
     pub settings: ::core::option::Option<QueueSettings>,
+    /// Why the topic can delete unfinished records of the queue. Empty if it cannot. A broker that
+    /// leaves this out protects exactly the queues that own their topic.
+    #[prost(string, optional, tag = "7")]
+    pub unprotected_reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// CreateQueueRequest describes a new queue.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8868,10 +8876,11 @@ pub struct DescribeQueueResponse {
     pub partitions: ::prost::alloc::vec::Vec<QueuePartition>,
 }
 /// QueuePartition is the progress of a queue in one partition.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Eq, Hash)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueuePartition {
-    /// Records that wait for a worker. For those that the queue has not read yet, this counts offsets, so
-    /// it includes delayed records, transaction markers and compacted records.
+    /// Records that wait for a worker. If `ready_min` is lower, this is an upper bound: it counts the
+    /// offsets that the queue has not read yet, which can be markers or aborted, delayed or compacted records.
     #[prost(uint64, tag = "1")]
     pub ready: u64,
     /// Records that a worker has.
@@ -8886,7 +8895,7 @@ pub struct QueuePartition {
     /// All records below this offset are finished.
     #[prost(int64, tag = "5")]
     pub start_offset: i64,
-    /// The timestamp of the oldest unfinished record, if there is one.
+    /// When the first unfinished record entered the queue, if there is one.
     #[prost(int64, optional, tag = "6")]
     pub oldest_time_ms: ::core::option::Option<i64>,
     /// Why the last dead letter could not be written. Empty if it could.
@@ -8895,6 +8904,41 @@ pub struct QueuePartition {
     /// In partition 0, the number of Work streams and AMQP consumers.
     #[prost(uint32, tag = "8")]
     pub consumers: u32,
+    /// The records that certainly wait for a worker.
+    #[prost(uint64, optional, tag = "9")]
+    pub ready_min: ::core::option::Option<u64>,
+    /// The records that the queue has given up without an ack or a dead letter, since it was created.
+    #[prost(message, repeated, tag = "10")]
+    pub drops: ::prost::alloc::vec::Vec<QueueDrops>,
+    /// How many of the dying records are set aside. They hold back no other record.
+    #[prost(uint64, tag = "11")]
+    pub set_aside_count: u64,
+    /// The first 10 of them.
+    #[prost(message, repeated, tag = "12")]
+    pub set_aside: ::prost::alloc::vec::Vec<SetAsideRecord>,
+    /// The records of an ordered queue whose key belongs in another partition.
+    #[prost(uint64, tag = "13")]
+    pub misplaced: u64,
+}
+/// QueueDrops counts the records that were dropped for one reason.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueDrops {
+    /// The reason, as docs/queues.md names it, such as "expired".
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    /// The number of records.
+    #[prost(uint64, tag = "2")]
+    pub records: u64,
+}
+/// SetAsideRecord is a record that can be neither delivered nor dead-lettered.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetAsideRecord {
+    /// Its offset.
+    #[prost(int64, tag = "1")]
+    pub offset: i64,
+    /// The cause.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
 }
 /// DeleteQueueRequest names a queue.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8966,10 +9010,14 @@ pub struct SendRequest {
     /// The queue.
     #[prost(message, optional, tag = "1")]
     pub queue: ::core::option::Option<QueueName>,
-    /// At most 1,000. These headers take decimal text: tidelog-deliver-at delays a record until a time in
-    /// milliseconds, up to 30 days ahead, and tidelog-ttl-ms expires it.
+    /// At most 1,000. These headers take decimal text: tidelog-delay-ms delays a record by up to 30 days,
+    /// tidelog-deliver-at delays it until a time in milliseconds, and tidelog-ttl-ms expires it.
     #[prost(message, repeated, tag = "2")]
     pub records: ::prost::alloc::vec::Vec<Record>,
+    /// A random text of up to 64 bytes, which a retry repeats. A queue with a deduplication window then
+    /// writes each record once, even if it has no id.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
 }
 /// SendResponse has one result per record, in request order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9032,6 +9080,9 @@ pub struct QueueDelivery {
     /// When it was first delivered.
     #[prost(int64, tag = "5")]
     pub first_delivery_time_ms: i64,
+    /// When it entered the queue, by the cluster's clock.
+    #[prost(int64, optional, tag = "6")]
+    pub enqueue_time_ms: ::core::option::Option<i64>,
 }
 /// Receipt identifies a record and its lease.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9101,6 +9152,78 @@ pub struct WorkResponse {
     #[prost(message, repeated, tag = "1")]
     pub deliveries: ::prost::alloc::vec::Vec<QueueDelivery>,
 }
+/// QueueCheckpoint is the progress of a queue in one partition.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueCheckpoint {
+    /// All records from this offset on are unfinished.
+    #[prost(int64, tag = "1")]
+    pub next_offset: i64,
+    /// The unfinished records below it, by offset. At most 60,000.
+    #[prost(message, repeated, tag = "2")]
+    pub unfinished: ::prost::alloc::vec::Vec<UnfinishedRecord>,
+}
+/// UnfinishedRecord is a record that a queue has read, and not finished.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnfinishedRecord {
+    /// Its offset.
+    #[prost(int64, tag = "1")]
+    pub offset: i64,
+    /// How often it was delivered.
+    #[prost(uint32, tag = "2")]
+    pub deliveries: u32,
+    /// How many of those deliveries count against the delivery limit.
+    #[prost(uint32, tag = "3")]
+    pub failures: u32,
+    /// Until when it is delayed, if it is.
+    #[prost(int64, optional, tag = "4")]
+    pub due_time_ms: ::core::option::Option<i64>,
+}
+/// ExportQueueRequest names a partition of a queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportQueueRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+}
+/// ExportQueueResponse holds what ImportQueue needs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportQueueResponse {
+    /// The queue's settings, and the exchanges and bindings that lead to it, as JSON. Empty for an
+    /// exclusive queue, which ends with its connection.
+    #[prost(string, tag = "1")]
+    pub definition: ::prost::alloc::string::String,
+    /// The number of such exchanges that are left out, because the caller may not describe them.
+    #[prost(uint32, tag = "2")]
+    pub hidden_exchanges: u32,
+    /// The progress.
+    #[prost(message, optional, tag = "3")]
+    pub checkpoint: ::core::option::Option<QueueCheckpoint>,
+}
+/// ImportQueueRequest restores a partition of a queue.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportQueueRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// The topic, which must exist and hold the records.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// From ExportQueueResponse.
+    #[prost(string, tag = "3")]
+    pub definition: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "4")]
+    pub partition: u32,
+    /// The progress, with the offsets that the records have in this topic.
+    #[prost(message, optional, tag = "5")]
+    pub checkpoint: ::core::option::Option<QueueCheckpoint>,
+}
+/// ImportQueueResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportQueueResponse {}
 /// SettleAction is what a worker does with a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -10261,6 +10384,382 @@ pub mod queue_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.QueueService";
     impl<T> tonic::server::NamedService for QueueServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod queue_backup_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// QueueBackupService copies a queue's definition and progress out of a cluster, and into one. `tidelog  topic export` and `import` use it. It has the errors of QueueService.
+    #[derive(Debug, Clone)]
+    pub struct QueueBackupServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> QueueBackupServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> QueueBackupServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            QueueBackupServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// ExportQueue returns a queue's definition, and its progress in one partition.
+        pub async fn export_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueBackupService/ExportQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueBackupService", "ExportQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ImportQueue creates a queue unless it exists, replaces its progress in one partition, and adds the
+        /// exchanges and bindings that lead to it. A retry is safe until a worker has started.
+        pub async fn import_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImportQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.QueueBackupService/ImportQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.QueueBackupService", "ImportQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod queue_backup_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with QueueBackupServiceServer.
+    #[async_trait]
+    pub trait QueueBackupService: std::marker::Send + std::marker::Sync + 'static {
+        /// ExportQueue returns a queue's definition, and its progress in one partition.
+        async fn export_queue(
+            &self,
+            request: tonic::Request<super::ExportQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportQueueResponse>,
+            tonic::Status,
+        >;
+        /// ImportQueue creates a queue unless it exists, replaces its progress in one partition, and adds the
+        /// exchanges and bindings that lead to it. A retry is safe until a worker has started.
+        async fn import_queue(
+            &self,
+            request: tonic::Request<super::ImportQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportQueueResponse>,
+            tonic::Status,
+        >;
+    }
+    /// QueueBackupService copies a queue's definition and progress out of a cluster, and into one. `tidelog  topic export` and `import` use it. It has the errors of QueueService.
+    #[derive(Debug)]
+    pub struct QueueBackupServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> QueueBackupServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for QueueBackupServiceServer<T>
+    where
+        T: QueueBackupService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.QueueBackupService/ExportQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportQueueSvc<T: QueueBackupService>(pub Arc<T>);
+                    impl<
+                        T: QueueBackupService,
+                    > tonic::server::UnaryService<super::ExportQueueRequest>
+                    for ExportQueueSvc<T> {
+                        type Response = super::ExportQueueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueBackupService>::export_queue(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.QueueBackupService/ImportQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportQueueSvc<T: QueueBackupService>(pub Arc<T>);
+                    impl<
+                        T: QueueBackupService,
+                    > tonic::server::UnaryService<super::ImportQueueRequest>
+                    for ImportQueueSvc<T> {
+                        type Response = super::ImportQueueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImportQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as QueueBackupService>::import_queue(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for QueueBackupServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.QueueBackupService";
+    impl<T> tonic::server::NamedService for QueueBackupServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

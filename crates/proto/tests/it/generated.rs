@@ -18,8 +18,9 @@ fn generated_code_is_committed() {
     let public = protos(&contract).into_iter().filter(|name| name != RAFT).collect::<Vec<_>>();
 
     let stubs = tonic_prost_build::configure()
-        // The released type has these traits, but prost omits them once a message has a list of
+        // The released types have these traits, but prost omits them once a message has a list of
         // messages.
+        .message_attribute(".tidelog.v1.QueuePartition", "#[derive(Eq, Hash)]")
         .message_attribute(".tidelog.v1.DescribeConfigurationResponse", "#[derive(Eq, Hash)]")
         // These carry secrets. `src/security.rs` implements `Debug` for them.
         .skip_debug([

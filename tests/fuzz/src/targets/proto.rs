@@ -94,6 +94,8 @@ messages! {
     AbortTransactionResponse, ListOpenTransactionsRequest, ListOpenTransactionsResponse,
     OpenTransaction, AbortOrphanedTransactionRequest, AbortOrphanedTransactionResponse,
     TransactionParticipant, EnlistRequest, EnlistResponse, WriteMarkersRequest, WriteMarkersResponse,
+    QueueDrops, SetAsideRecord, QueueCheckpoint, UnfinishedRecord, ExportQueueRequest,
+    ExportQueueResponse, ImportQueueRequest, ImportQueueResponse,
     QueueName, QueueSettings, QueueSummary, CreateQueueRequest, CreateQueueResponse,
     ListQueuesRequest, ListQueuesResponse, DescribeQueueRequest, DescribeQueueResponse,
     QueuePartition, DeleteQueueRequest, DeleteQueueResponse, PurgeQueueRequest, PurgeQueueResponse,
