@@ -8,6 +8,7 @@ use tidelog_types::Offset;
 
 use super::Partition;
 use super::sequencing::requests::ProposeError;
+use super::settings::LatestConfigs;
 
 impl Partition {
     /// Whether the applied state has the table of any queue.
@@ -43,14 +44,21 @@ impl Partition {
 
     /// Advances the log start offset to `to` for retention, but keeps the records that a queue
     /// retains.
-    pub(super) async fn trim_finished(&self, to: Offset) -> Result<(), ProposeError> {
-        if !self.has_queues() {
-            return self.trim(to).await;
-        }
-        let retained = self.queue_tables().await?.retained_from();
+    pub(super) async fn trim_finished(
+        &self,
+        to: Offset,
+        latest: &LatestConfigs,
+    ) -> Result<(), ProposeError> {
+        let has_queues = self.has_queues();
+        let tables = if has_queues { self.queue_tables().await? } else { Arc::default() };
         let log_start = self.progress.borrow().log_start;
-        if to > log_start && retained.is_some_and(|retained| retained <= log_start) {
+        let keeps_all = latest.awaits_queue(self, &tables)
+            || tables.retained_from().is_some_and(|retained| retained <= log_start);
+        drop(tables);
+        if to > log_start && keeps_all {
             return Ok(());
+        } else if !has_queues {
+            return self.trim(to).await;
         }
         // The state machine applies the limit, because a queue may move back before it does.
         self.replicate(Command::Retain { to }.encode()).await

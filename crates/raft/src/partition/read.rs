@@ -106,18 +106,18 @@ impl Partition {
         let bytes_max = bytes_max.min(self.background.read_bytes_max());
         let timed = move || {
             let at_work = Instant::now();
-            (log.read(from, readable, bytes_max), at_work.elapsed())
+            (log.read_shared(from, readable, bytes_max), at_work.elapsed())
         };
         let (read, took) = executor::read(&*self.executor, timed).await.map_err(storage)?;
-        let read = read.map_err(|err| self.read_error(from, &err))?;
+        let batches = read.map_err(|err| self.read_error(from, &err))?;
         if let Some(reads) = &self.reads {
-            reads.count(read.bytes(), began);
+            reads.count(batches.iter().map(SharedBatch::size).sum(), began);
         }
         if let Some(pause) = pause {
-            self.background
-                .charge(pause, FileRead { began, took, from, next: read.next, readable });
+            let next = batches.last().map_or(from, SharedBatch::next_offset);
+            self.background.charge(pause, FileRead { began, took, from, next, readable });
         }
-        Ok(read.batches.into_iter().map(SharedBatch::stamped).collect())
+        Ok(batches)
     }
 
     /// Returns when a consumer may read at `from`, or `None` if it may read now. Cached records are

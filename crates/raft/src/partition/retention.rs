@@ -46,7 +46,7 @@ impl Partition {
         // If nothing is due for deletion but the active segment must roll, trim the log to offset
         // 0. That deletes nothing, but it appends an entry, and the append rolls the segment.
         if let Some(to) = to.or((lacks_entry && now.is_some()).then_some(Offset::ZERO))
-            && let Err(err) = self.trim_finished(to).await
+            && let Err(err) = self.trim_finished(to, latest).await
         {
             // The next retention check retries, here or on the partition's next leader.
             tracing::debug!(group = %self.replica.group, %err, "cannot apply retention");

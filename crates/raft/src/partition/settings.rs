@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tidelog_state::partition::CompactionPolicy;
+use tidelog_state::queue::Tables;
 use tidelog_types::{Durability, RaftGroupId};
 use tokio::time::{Instant, timeout};
 
@@ -61,6 +62,12 @@ pub trait Configs: Send + Sync + fmt::Debug + 'static {
     fn age_min(&self, _group: RaftGroupId) -> Option<Duration> {
         None
     }
+
+    /// Whether retention must delete nothing, because a protected queue does not retain its records
+    /// through `tables` yet.
+    fn awaits_queue(&self, _group: RaftGroupId, _tables: &Tables) -> bool {
+        false
+    }
 }
 
 /// How long to wait for this node's metadata to catch up with the controller. It must be shorter
@@ -92,6 +99,11 @@ impl LatestConfigs {
     /// See [`Configs::age_min`].
     pub(crate) fn age_min(&self, partition: &Partition) -> Option<Duration> {
         self.configs.as_ref()?.age_min(partition.group())
+    }
+
+    /// See [`Configs::awaits_queue`].
+    pub(crate) fn awaits_queue(&self, partition: &Partition, tables: &Tables) -> bool {
+        self.configs.as_ref().is_some_and(|configs| configs.awaits_queue(partition.group(), tables))
     }
 
     /// Returns the latest configuration of `partition`. Returns `None` if this node cannot confirm

@@ -34,6 +34,18 @@ impl Partition {
         decided.max(watermarks.progress.log_start)
     }
 
+    /// Whether a transaction has ever written to the partition.
+    ///
+    /// # Errors
+    /// The replica has stopped.
+    pub async fn has_had_transactions(&self) -> Result<bool, ReadError> {
+        let found = self.replica.raft.with_state_machine(|applier| {
+            let state = applier.machine.partition().expect("a partition has a partition machine");
+            Box::pin(std::future::ready(state.has_had_transactions()))
+        });
+        found.await.map_err(|err| ReadError::Retry(err.to_string()))
+    }
+
     /// Like [`Partition::enqueue`], for a transactional batch. A batch can open a transaction only
     /// with the `number` under which the coordinator has added this partition to it.
     ///

@@ -245,7 +245,8 @@ impl Command {
     }
 
     /// Whether the command creates the group if it doesn't exist.
-    pub(super) const fn creates_group(&self) -> bool {
+    #[must_use]
+    pub const fn creates_group(&self) -> bool {
         match self {
             Self::Join { .. }
             | Self::Commit { committer: None, .. }

@@ -14,8 +14,11 @@ use super::config_key::truncate;
 use super::config_overrides::{Catalog, invalid_config};
 use super::{
     AssignmentTarget, Command, ConfigChange, ConfigKey, ConfigOverrides, ConfigScope, ConfigValue,
-    Machine, Rejection,
+    Machine, Rejection, TopicConfig,
 };
+
+const COMPACTS_PROTECTED: &str = "a topic that protects its queues cannot be compacted, because \
+    compaction deletes unfinished records: set cleanup.policy=delete or queue.protection=false";
 
 impl Machine {
     /// Checks that a command from a client doesn't set configs that contradict each other.
@@ -25,8 +28,9 @@ impl Machine {
     ///
     /// # Errors
     /// `INVALID_CONFIG` if `min.compaction.lag.ms` would exceed `max.compaction.lag.ms`, in a topic
-    /// or in the cluster's defaults. `UNSUPPORTED` if a config needs the feature level `kafka`.
-    /// `INVALID_PARTITIONS` for new partitions under an ordered queue.
+    /// or in the cluster's defaults, or if a protected topic would be compacted. `UNSUPPORTED` if a
+    /// config needs the feature level `kafka`. `INVALID_PARTITIONS` for new partitions while
+    /// something depends on their count.
     pub fn admit(&self, command: &Command) -> Result<(), Rejection> {
         match command {
             Command::AddPartitions { topic, .. }
@@ -40,11 +44,11 @@ impl Machine {
                 target: AssignmentTarget::NewTopic { configs, .. }, ..
             } => {
                 let pairs = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
-                self.admit_topic_configs(&ConfigOverrides::default(), pairs)
+                self.admit_topic_configs(None, &ConfigOverrides::default(), pairs)
             }
             Command::SetConfigs { scope: ConfigScope::Topic(id), changes } => {
                 let Some(topic) = self.topic(*id) else { return Ok(()) };
-                self.admit_topic_configs(&topic.configs, pairs(changes))
+                self.admit_topic_configs(Some(*id), &topic.configs, pairs(changes))
             }
             Command::SetConfigs { scope: ConfigScope::Cluster, changes } => {
                 self.admit_defaults(changes)
@@ -53,27 +57,54 @@ impl Machine {
         }
     }
 
-    /// New partitions move keys, so a key's later records could overtake its earlier ones.
+    /// New partitions move keys and ids to other partitions.
     fn admit_new_partitions(&self, topic: TopicId) -> Result<(), Rejection> {
-        let Some(queue) = self.queues.on_topic(topic).find(|queue| queue.settings.ordered) else {
-            return Ok(());
-        };
-        let message = format!(
-            "cannot add partitions: the ordered queue {} would deliver some keys out of order",
-            queue.name
-        );
-        Err(Rejection::new(ErrorCode::InvalidPartitions, message))
+        let harm = self.queues.on_topic(topic).find_map(|queue| match &queue.settings {
+            settings if settings.ordered => Some(format!(
+                "the ordered queue {} would deliver some keys out of order",
+                queue.name
+            )),
+            settings => settings.dedup_window_ms.map(|_| {
+                format!("the deduplication window of queue {} would miss repeated ids", queue.name)
+            }),
+        });
+        let has_hash = self.topic(topic).is_some_and(|topic| topic.configs.key_hash().is_some());
+        let by_hash = || "the topic has key.hash, which keeps each key in one partition".to_owned();
+        match harm.or_else(|| has_hash.then(by_hash)) {
+            Some(harm) => {
+                let message = format!("cannot add partitions: {harm}");
+                Err(Rejection::new(ErrorCode::InvalidPartitions, message))
+            }
+            None => Ok(()),
+        }
     }
 
     fn admit_topic_configs<'a>(
         &self,
+        topic: Option<TopicId>,
         before: &ConfigOverrides,
         changes: impl Iterator<Item = (&'a str, Option<&'a str>)> + Clone,
     ) -> Result<(), Rejection> {
         self.admit_at_level(changes.clone())?;
         let Some(after) = changed(before, changes) else { return Ok(()) };
+        let conflicts = |configs| self.compacts_protected(topic, &self.configs, configs);
+        if conflicts(&after) && !conflicts(before) {
+            return Err(invalid_config(COMPACTS_PROTECTED.to_owned()));
+        }
         let lags = |topic| CompactionLags::resolve(&self.configs, topic);
         lags(before).check_change_to(lags(&after)).map_err(invalid_config)
+    }
+
+    /// Whether a topic with these defaults and configs is both protected and compacted.
+    fn compacts_protected(
+        &self,
+        topic: Option<TopicId>,
+        defaults: &ConfigOverrides,
+        configs: &ConfigOverrides,
+    ) -> bool {
+        let mut queues = topic.into_iter().flat_map(|topic| self.queues.on_topic(topic));
+        (configs.queue_protection() == Some(true) || queues.any(|queue| configs.protects(queue)))
+            && TopicConfig::resolve(defaults, configs).compaction.is_some()
     }
 
     /// Rejects config changes that need the feature level `kafka` while the cluster is at a lower
@@ -107,8 +138,13 @@ impl Machine {
         };
         check(&ConfigOverrides::default()).map_err(invalid_config)?;
         self.live_topics().try_for_each(|topic| {
-            check(&topic.configs)
-                .map_err(|problem| invalid_config(format!("topic {}: {problem}", topic.name)))
+            let conflicts =
+                |defaults| self.compacts_protected(Some(topic.id), defaults, &topic.configs);
+            let checked = match conflicts(&after) && !conflicts(&self.configs) {
+                true => Err(COMPACTS_PROTECTED.to_owned()),
+                false => check(&topic.configs),
+            };
+            checked.map_err(|problem| invalid_config(format!("topic {}: {problem}", topic.name)))
         })
     }
 }

@@ -1,6 +1,7 @@
 //! The topic configs that are accepted at
 //! [`FeatureLevel::KAFKA`] and above: every key of Kafka 3 and 4, with the widest range that any of
-//! those versions accepts. Tidelog's configs for keys and schemas need their own feature levels.
+//! those versions accepts. Tidelog's configs for keys, schemas and queues need their own feature
+//! levels.
 //!
 //! Kafka's tools and frameworks set configs that mean nothing to Tidelog, and fail if one is
 //! rejected. So the metadata stores all of them, and [`ConfigSpec::has_effect`] says which ones
@@ -16,9 +17,10 @@ use tidelog_types::FeatureLevel;
 use super::ConfigKey;
 use super::config_rule::Rule;
 use super::event_config::{
-    DEDUP_WINDOW_MS, DEDUP_WINDOW_MS_DEFAULT, KEY_INDEX, KEY_PARTITION_DELIMITER,
+    DEDUP_WINDOW_MS, DEDUP_WINDOW_MS_DEFAULT, KEY_HASH, KEY_INDEX, KEY_PARTITION_DELIMITER,
     KEY_SCHEMA_VALIDATION, KEY_VERSIONS, RECORD_FORMAT, VALUE_SCHEMA_VALIDATION,
 };
+use super::queues::QUEUE_PROTECTION;
 
 pub(super) const TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
 pub(super) const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
@@ -49,7 +51,8 @@ pub struct ConfigSpec {
     key: Option<ConfigKey>,
     pub(super) rule: Rule,
     has_effect: bool,
-    /// The feature level of a config for keys or schemas. Only a topic can have such a config.
+    /// The feature level of a config for keys, schemas or queues. Only a topic can have such a
+    /// config.
     pub(super) since: Option<FeatureLevel>,
 }
 
@@ -129,6 +132,7 @@ static SPECS: &[ConfigSpec] = &[
     stored("flush.ms", Rule::number(LONG_MAX, 0..=LONG_MAX, "ms")),
     stored("follower.replication.throttled.replicas", Rule::Replicas),
     stored("index.interval.bytes", Rule::number(4096, 0..=INT_MAX, "bytes")),
+    for_queues(KEY_HASH, Rule::Word(&["any", "murmur2", "crc32"])),
     for_keys(KEY_INDEX, Rule::Flag { default: false }),
     for_keys(KEY_PARTITION_DELIMITER, Rule::Text { bytes_max: 16 }),
     for_schemas(KEY_SCHEMA_VALIDATION, VALIDATIONS),
@@ -149,6 +153,7 @@ static SPECS: &[ConfigSpec] = &[
     unchanged(ConfigKey::MinCompactionLagMs),
     with_range(ConfigKey::MinInsyncReplicas, 1..=INT_MAX).without_effect(),
     stored("preallocate", Rule::Flag { default: false }),
+    for_queues(QUEUE_PROTECTION, Rule::Flag { default: false }),
     for_schemas(RECORD_FORMAT, &["any", "cloudevents"]),
     stored("remote.copy.lag.bytes", Rule::number(0, -1..=LONG_MAX, "bytes")),
     stored("remote.copy.lag.ms", Rule::number(0, -1..=LONG_MAX, "ms")),
@@ -172,6 +177,10 @@ const fn enforced(name: &'static str, rule: Rule) -> ConfigSpec {
 
 const fn for_keys(name: &'static str, rule: Rule) -> ConfigSpec {
     ConfigSpec { since: Some(FeatureLevel::KEYS), ..enforced(name, rule) }
+}
+
+const fn for_queues(name: &'static str, rule: Rule) -> ConfigSpec {
+    ConfigSpec { since: Some(FeatureLevel::PROTECTION), ..enforced(name, rule) }
 }
 
 const fn for_schemas(name: &'static str, words: &'static [&'static str]) -> ConfigSpec {

@@ -3,10 +3,13 @@
 
 use std::time::Duration;
 
+use tidelog_types::partitioner::KeyHash;
+
 use super::config_overrides::invalid_config;
 use super::{ConfigKey, ConfigOverrides, ConfigValue, Rejection};
 
 pub(super) const DEDUP_WINDOW_MS: &str = "dedup.window.ms";
+pub(super) const KEY_HASH: &str = "key.hash";
 pub(super) const KEY_INDEX: &str = "key.index";
 pub(super) const KEY_PARTITION_DELIMITER: &str = "key.partition.delimiter";
 pub(super) const KEY_SCHEMA_VALIDATION: &str = "key.schema.validation";
@@ -84,6 +87,12 @@ impl ConfigOverrides {
         (rules != ContentRules::default()).then_some(rules)
     }
 
+    /// The hash that producers must use for keys, if the topic names one.
+    #[must_use]
+    pub fn key_hash(&self) -> Option<KeyHash> {
+        KeyHash::from_name(self.further_text(KEY_HASH)?)
+    }
+
     /// Whether the topic has `key.versions`.
     #[must_use]
     pub fn is_versioned(&self) -> bool {
@@ -127,6 +136,8 @@ impl ConfigOverrides {
         } else if limits(ConfigKey::RetentionMs) || limits(ConfigKey::RetentionBytes) {
             "a topic with key.versions cannot have retention.ms or retention.bytes, because a \
              deleted key's version would start again: use cleanup.policy=compact to save space"
+        } else if self.key_hash().is_some() {
+            "a topic with key.versions cannot have key.hash, because the broker places its keys"
         } else if self.further_text(KEY_INDEX) == Some("false") {
             "a topic with key.versions cannot have key.index=false"
         } else {

@@ -46,7 +46,7 @@ impl Machine {
             Command::ChangeSecurity { .. } => {
                 self.require(FeatureLevel::SECURITY, "changing users, tokens, ACLs or quotas")
             }
-            Command::ChangeQueues { .. } => self.require(FeatureLevel::QUEUES, "a queue"),
+            Command::ChangeQueues { change } => self.require(change.level(), "a queue"),
             Command::ChangeSchemas { .. } => {
                 self.require(FeatureLevel::SCHEMAS, "the schema registry")
             }
@@ -112,8 +112,11 @@ impl Machine {
     pub(super) fn finalize(&mut self, level: FeatureLevel, changes: &mut Vec<Change>) -> Reply {
         self.check_finalize(level)?;
         if level > self.feature_level {
-            self.feature_level = level;
+            let before = std::mem::replace(&mut self.feature_level, level);
             changes.push(Change::FeatureLevel);
+            if before < FeatureLevel::PROTECTION && level >= FeatureLevel::PROTECTION {
+                self.migrate_protection(changes);
+            }
         }
         Ok(Outcome::FeatureLevel { level })
     }

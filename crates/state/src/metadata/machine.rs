@@ -10,6 +10,7 @@ use tidelog_types::{
 
 use super::config::resolve;
 use super::config_overrides::{Catalog, invalid_config};
+use super::queues::QUEUE_PROTECTION;
 use super::{
     AssignmentTarget, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry,
     ConfigOverrides, ConfigScope, Leader, LeaderReport, Outcome, Partition, PartitionState,
@@ -371,7 +372,8 @@ impl Machine {
             }
         };
         let mut changed = configs.clone();
-        if !changed.change(Catalog::at(self.feature_level), pairs)? {
+        let protects = pairs.clone().any(|pair| pair == (QUEUE_PROTECTION, Some("true")));
+        if !changed.change(Catalog::at(self.feature_level), pairs)? && !protects {
             return Ok(Outcome::ConfigsSet);
         }
         match (scope, changed.first_event_config()) {
@@ -389,6 +391,9 @@ impl Machine {
         }
         *configs = changed;
         changes.push(change);
+        if let (ConfigScope::Topic(id), true) = (scope, protects) {
+            self.protect_guests(id);
+        }
         Ok(Outcome::ConfigsSet)
     }
 

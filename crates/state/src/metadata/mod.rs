@@ -97,7 +97,7 @@ pub use plan::{
     rebalance, widen,
 };
 pub use queues::{
-    BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, ExchangeKind, HeaderMatch,
+    BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, ExchangeKind, HeaderMatch, Hop,
     NewQueueTopic, QUEUES_MAX, QueueChange, QueueTables, RoutedHeader,
 };
 pub use schemas::{

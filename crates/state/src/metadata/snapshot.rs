@@ -1,7 +1,7 @@
 //! The snapshot format of the metadata.
 //!
 //! ```text
-//! version u8 = 3 to 9
+//! version u8 = 3 to 10
 //! applied      option (term u64, index u64)
 //! cluster      option u128
 //! feature_level u32, from version 4 on
@@ -20,6 +20,7 @@
 //! security     list of changes (see `security/encoding.rs`), from version 7 on
 //! queues       see `queues/encoding.rs`, in version 8, and as an option from version 9 on
 //! schemas      see `schemas/encoding.rs`, from version 9 on
+//! additions    to the queues, see `queues/encoding.rs`, from version 10 on
 //! ```
 //!
 //! Version 2 added `voters_at`, `revision` and `leaving`. Version 3 added `draining` and `removed`.
@@ -29,7 +30,8 @@
 //! Version 6 added `removal_times`, and is written only if that list has entries. Version 7 added
 //! `security`, and is written only if there is a user, an ACL or a quota. Version 8 added `queues`,
 //! and is written only if those tables have entries. Version 9 added `schemas` and the configs for
-//! keys and schemas, and is written only once one of those is used.
+//! keys and schemas, and is written only once one of those is used. Version 10 added the permissions
+//! of queues, and is written only while the queue tables have such additions.
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
@@ -53,7 +55,10 @@ use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 9;
+pub const VERSION: u8 = 10;
+
+/// The snapshot version written once schemas or the configs for keys are used.
+const VERSION_OF_SCHEMAS: u8 = 9;
 
 /// The snapshot version written while there are queues, but no schemas and no configs for keys.
 const VERSION_OF_QUEUES: u8 = 8;
@@ -103,12 +108,15 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     if version >= VERSION_OF_SECURITY {
         write_tables(&mut writer, &machine.security);
     }
-    if version >= VERSION {
+    if version >= VERSION_OF_SCHEMAS {
         let queues = Some(&machine.queues).filter(|queues| !queues.is_empty());
         writer.option(queues, |writer, queues| queues.write(writer));
         machine.schemas.write(&mut writer);
     } else if version == VERSION_OF_QUEUES {
         machine.queues.write(&mut writer);
+    }
+    if version >= VERSION {
+        machine.queues.write_additions(&mut writer);
     }
     writer.finish()
 }
@@ -118,10 +126,12 @@ fn version(machine: &Machine) -> u8 {
     let mut scopes = machine.topics().map(|topic| &topic.configs).chain([&machine.configs]);
     if machine.feature_level == FeatureLevel::FIRST {
         VERSION_OF_FIRST_LEVEL
+    } else if machine.queues.has_additions() {
+        VERSION
     } else if !machine.schemas.is_unused()
         || machine.topics().any(|topic| topic.configs.first_event_config().is_some())
     {
-        VERSION
+        VERSION_OF_SCHEMAS
     } else if !machine.queues.is_empty() {
         VERSION_OF_QUEUES
     } else if !machine.security.is_empty() {
@@ -167,6 +177,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         schemas = Arc::new(SchemaTables::read(&mut reader)?);
     } else if reader.version() == 8 {
         queues = Arc::new(QueueTables::read(&mut reader)?);
+    }
+    if reader.version() >= 10 {
+        Arc::<QueueTables>::make_mut(&mut queues).read_additions(&mut reader)?;
     }
     let malformed = reader.malformed();
     reader.finish()?;

@@ -139,6 +139,7 @@ impl Machine {
         match command {
             queue::Command::Change { revision, changes } if *revision == self.queues.revision() => {
                 Arc::make_mut(&mut self.queues).apply(changes);
+                self.forget_stable_times();
                 Outcome::None
             }
             queue::Command::Change { .. } => Outcome::Void,
@@ -217,6 +218,12 @@ impl Machine {
         &self.transactions
     }
 
+    /// Whether a transaction has ever written to the partition.
+    #[must_use]
+    pub fn has_had_transactions(&self) -> bool {
+        !self.ended.is_empty() || !self.transactions.open().is_empty()
+    }
+
     /// The number of idempotent producers that the partition tracks.
     #[must_use]
     pub fn producers(&self) -> usize {
@@ -276,7 +283,7 @@ impl Machine {
         let producer = ProducerIdentity::new(batch.producer_id, batch.producer_epoch);
         if let BatchKind::Marker { result, number } = kind {
             let marker = Marker::new(producer, number, result);
-            Arc::make_mut(&mut self.transactions).end(&marker, offset);
+            self.end_transaction(&marker, offset, now);
             self.ended.record(&marker);
             return self.producers.end_transaction(producer, now);
         }
@@ -292,6 +299,25 @@ impl Machine {
             );
         } else if self.transactions.ends_with_transaction() {
             Arc::make_mut(&mut self.transactions).append_plain();
+        }
+    }
+
+    /// Applies the marker at `offset`, and notes for the queues which records it has made stable.
+    fn end_transaction(&mut self, marker: &Marker, offset: Offset, now: Timestamp) {
+        let transactions = Arc::make_mut(&mut self.transactions);
+        let before = transactions.decided_end(offset);
+        transactions.end(marker, offset);
+        let stable = before..transactions.decided_end(offset);
+        if self.queues.has_histories() && !self.queues.all().is_empty() && !stable.is_empty() {
+            Arc::make_mut(&mut transactions.stable_times).push(stable, now);
+        }
+    }
+
+    fn forget_stable_times(&mut self) {
+        let unread = self.queues.lowest_cursor().unwrap_or(self.high_watermark);
+        if self.transactions.stable_times.has_range_below(unread) {
+            let transactions = Arc::make_mut(&mut self.transactions);
+            Arc::make_mut(&mut transactions.stable_times).forget_below(unread);
         }
     }
 

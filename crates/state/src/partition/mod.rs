@@ -70,6 +70,7 @@ mod overlay;
 mod producers;
 mod sequencer;
 mod snapshot;
+mod stable_times;
 #[cfg(test)]
 mod test_batch;
 mod time_guard;

@@ -1,7 +1,8 @@
 //! The snapshot format of a partition.
 //!
 //! ```text
-//! version u8 = 4, or 3 without queues, 2 without transactions either, or 1 without compaction
+//! version u8 = 5, or 4 without histories, 3 without queues, 2 without transactions either, or 1
+//!              without compaction
 //! applied      option (term u64, index u64)
 //! log_start u64 | high_watermark u64 | append_time i64 | ordinal_next u64
 //! producers_max u32 | expiry_ms i64
@@ -17,6 +18,9 @@
 //! ended        list of (producer i64, epoch i16, number u32, order u64), by producer
 //! since version 4:
 //! queues       see `queue/table.rs`
+//! since version 5:
+//! histories    see `queue/table.rs`
+//! stable_times list of (start u64, end u64, time i64), ascending
 //! ```
 //!
 //! Writing the lowest possible version lets older builds read the snapshots during an upgrade.
@@ -27,6 +31,7 @@ use tidelog_types::{Offset, ProducerEpoch, ProducerId, Term, Timestamp, canary};
 
 use super::epochs::Epochs;
 use super::producers::{BATCHES_REMEMBERED, BatchMetadata, Limits, Producer, ProducerTable};
+use super::stable_times::StableTimes;
 use super::{Compaction, Machine, Mature, Transactions};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
@@ -34,7 +39,11 @@ use crate::queue::Tables;
 use crate::transaction::Ended;
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 4;
+pub const VERSION: u8 = 5;
+
+/// The version written for a partition whose queues were last changed below the feature level
+/// `protection`.
+const VERSION_WITHOUT_HISTORIES: u8 = 4;
 
 /// The version written for a partition that has had a transaction, but never a queue.
 const VERSION_WITHOUT_QUEUES: u8 = 3;
@@ -46,8 +55,10 @@ const VERSION_WITHOUT_TRANSACTIONS: u8 = 2;
 const VERSION_WITHOUT_COMPACTION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
-    let version = if *machine.queues != Tables::default() {
+    let version = if machine.queues.has_histories() {
         VERSION
+    } else if *machine.queues != Tables::default() {
+        VERSION_WITHOUT_HISTORIES
     } else if !machine.ended.is_empty() || *machine.transactions != Transactions::default() {
         VERSION_WITHOUT_QUEUES
     } else if machine.compaction != Compaction::default() {
@@ -86,6 +97,10 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     if version > VERSION_WITHOUT_QUEUES {
         machine.queues.write(&mut writer);
     }
+    if version > VERSION_WITHOUT_HISTORIES {
+        machine.queues.write_histories(&mut writer);
+        machine.transactions.stable_times.write(&mut writer);
+    }
     writer.finish()
 }
 
@@ -102,13 +117,17 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     let has_compaction = reader.version() > VERSION_WITHOUT_COMPACTION;
     let compaction =
         if has_compaction { read_compaction(&mut reader)? } else { Compaction::default() };
-    let (transactions, ended) = if reader.version() > VERSION_WITHOUT_TRANSACTIONS {
-        (Arc::new(Transactions::read(&mut reader, high_watermark)?), Ended::read(&mut reader)?)
+    let (mut transactions, ended) = if reader.version() > VERSION_WITHOUT_TRANSACTIONS {
+        (Transactions::read(&mut reader, high_watermark)?, Ended::read(&mut reader)?)
     } else {
         Default::default()
     };
     let has_queues = reader.version() > VERSION_WITHOUT_QUEUES;
-    let queues = Arc::new(if has_queues { Tables::read(&mut reader)? } else { Tables::default() });
+    let mut queues = if has_queues { Tables::read(&mut reader)? } else { Tables::default() };
+    if reader.version() > VERSION_WITHOUT_HISTORIES {
+        queues.read_histories(&mut reader)?;
+        transactions.stable_times = Arc::new(StableTimes::read(&mut reader)?);
+    }
     let malformed = reader.malformed();
     reader.finish()?;
 
@@ -130,9 +149,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         epochs,
         producers,
         compaction,
-        transactions,
+        transactions: Arc::new(transactions),
         ended,
-        queues,
+        queues: Arc::new(queues),
     })
 }
 

@@ -7,6 +7,7 @@ use tidelog_types::transaction::{AbortedTransaction, Marker, ProducerIdentity};
 use tidelog_types::{Offset, ProducerEpoch, ProducerId, Timestamp, canary};
 
 use super::AbortedIndex;
+use super::stable_times::StableTimes;
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
@@ -32,6 +33,8 @@ pub struct Transactions {
     aborted: Arc<AbortedIndex>,
     /// The offset after the last plain or committed record, unless that is the high watermark.
     records_end: Option<Offset>,
+    /// Kept only for the records that a queue has yet to read.
+    pub(super) stable_times: Arc<StableTimes>,
 }
 
 impl Transactions {
@@ -60,6 +63,13 @@ impl Transactions {
     #[must_use]
     pub fn records_end(&self, high_watermark: Offset) -> Offset {
         self.decided_end(high_watermark).min(self.records_end.unwrap_or(high_watermark))
+    }
+
+    /// When the record at `offset` became stable, if a transaction held it back and a queue has yet
+    /// to read it.
+    #[must_use]
+    pub fn stable_since(&self, offset: Offset) -> Option<Timestamp> {
+        self.stable_times.of(offset)
     }
 
     /// Whether [`Transactions::append_plain`] would change anything.
@@ -125,6 +135,7 @@ impl Transactions {
             Ok((producer, OpenTransaction { epoch, first, end, since: Timestamp(reader.i64()?) }))
         })?;
         let aborted = Arc::new(AbortedIndex::read(reader)?);
-        Ok(Self { open, aborted, records_end: reader.option(Reader::u64)?.map(Offset) })
+        let records_end = reader.option(Reader::u64)?.map(Offset);
+        Ok(Self { open, aborted, records_end, stable_times: Arc::default() })
     }
 }

@@ -1,9 +1,12 @@
-//! The leader's working copy of one queue's table. `settle` has the rules for ending a lease.
+//! The leader's working copy of one queue's table.
+//!
+//! `settle` ends leases, `expiry` computes TTLs, `position` moves the whole queue, and `accounting`
+//! counts what is dropped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tidelog_types::{Offset, Timestamp};
+use tidelog_types::{Offset, Timestamp, canary};
 
 use super::index::Index;
 use super::{DeathReason, Entry, EntryState, LeaseId, Queue, Table, TableChange};
@@ -18,7 +21,9 @@ const TIMERS_PER_CALL_MAX: usize = 4_096;
 /// One queue's unfinished records in a partition, and the changes that are not replicated yet.
 ///
 /// Invariants:
-/// - Applying all results of [`Backlog::take_change`] to the initial table gives `table`.
+/// - Applying all results of [`Backlog::take_change`] and [`Backlog::take_history_change`] to the
+///   initial table gives `table`.
+/// - A record leaves the table through an ack, as a dead letter, or as a counted drop.
 /// - A record has at most one lease.
 /// - In an ordered queue, the leased records of a key have one lease id. A lease starts at the key's
 ///   oldest unfinished record.
@@ -28,9 +33,13 @@ pub struct Backlog {
     pub(super) table: Table,
     pub(super) index: Index,
     leases_expire_from: Timestamp,
-    changed: BTreeSet<Offset>,
-    is_cleared: bool,
-    is_changed: bool,
+    /// The entries whose expiry is in doubt, by the earliest time at which they could expire.
+    pub(super) doubted: BTreeSet<(Timestamp, Offset)>,
+    pub(super) changed: BTreeSet<Offset>,
+    pub(super) is_cleared: bool,
+    pub(super) is_changed: bool,
+    pub(super) changed_dead_lettered: BTreeSet<Offset>,
+    pub(super) is_history_changed: bool,
 }
 
 /// What a queue needs to know about a record.
@@ -39,7 +48,7 @@ pub struct Backlog {
 pub struct RecordInfo {
     /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp.
+    /// When it entered the queue. That is never the producer's timestamp.
     pub timestamp: Timestamp,
     /// A hash of its key, if it has one.
     pub key: Option<u32>,
@@ -70,15 +79,17 @@ impl Backlog {
         let mut index = Index::default();
         table.entries.iter().for_each(|(offset, entry)| index.insert(*offset, entry));
         let leases_expire_from = after(now, FAILOVER_GRACE_MS);
-        let changed = BTreeSet::new();
         Self {
             queue,
             table,
             index,
             leases_expire_from,
-            changed,
+            doubted: BTreeSet::new(),
+            changed: BTreeSet::new(),
             is_cleared: false,
             is_changed: false,
+            changed_dead_lettered: BTreeSet::new(),
+            is_history_changed: false,
         }
     }
 
@@ -95,10 +106,18 @@ impl Backlog {
         &self.queue
     }
 
-    /// Applies new settings from now on.
+    /// Applies new settings. A new TTL also applies to the records that have an entry.
     pub fn set_queue(&mut self, queue: Arc<Queue>) {
         assert_eq!(queue.id, self.queue.id, "a backlog belongs to one queue");
-        self.queue = queue;
+        let old = std::mem::replace(&mut self.queue, queue);
+        if old.settings.ttl_ms != self.queue.settings.ttl_ms {
+            self.doubt_expiries();
+        }
+    }
+
+    /// Sets whether retention must keep the unfinished records.
+    pub fn set_retains(&mut self, retains: bool) {
+        self.is_changed |= std::mem::replace(&mut self.table.retains, retains) != retains;
     }
 
     /// The table, with all changes so far.
@@ -139,14 +158,6 @@ impl Backlog {
     /// Records that a consumer has attached.
     pub fn note_consumer(&mut self) {
         self.is_changed |= !std::mem::replace(&mut self.table.has_had_consumer, true);
-    }
-
-    /// When `record` expires, if it does. A TTL counts from the due time, so that a delayed record
-    /// cannot expire before its first delivery.
-    #[must_use]
-    pub fn expiry_of(&self, record: &RecordInfo) -> Option<Timestamp> {
-        let ttl = record.ttl_ms.into_iter().chain(self.queue.settings.ttl_ms).min()?;
-        Some(after(record.due.map_or(record.timestamp, |due| due.max(record.timestamp)), ttl))
     }
 
     /// Moves the cursor past `record`, and gives it an entry. The caller skips nothing but offsets
@@ -217,10 +228,26 @@ impl Backlog {
         self.index.dying.iter().copied()
     }
 
-    /// Finishes a record whose dead letter is written, or that is no longer in the log.
+    /// Finishes a record whose dead letter is written.
     pub fn finish(&mut self, offset: Offset) {
         if self.table.entries.contains_key(&offset) {
             self.set(offset, None);
+            self.remember_dead_letter(offset);
+        }
+    }
+
+    /// Takes a record that can be neither delivered nor dead-lettered out of the way. It stays
+    /// unfinished as a dying record, but no longer holds back its key.
+    pub fn set_aside(&mut self, offset: Offset, now: Timestamp) {
+        let Some(old) = self.table.entries.get(&offset) else { return };
+        let mut entry = old.clone();
+        entry.key.take_if(|_| !canary!(SetAsideBlocksKey));
+        if !self.index.dying.contains(&offset) {
+            let (reason, error) = (DeathReason::Rejected, "it cannot be delivered".into());
+            entry.state = EntryState::Dying { reason, since: now, error };
+        }
+        if entry != *old {
+            self.set(offset, Some(entry));
         }
     }
 
@@ -244,7 +271,9 @@ impl Backlog {
             } else if let Some(offset) = first_until(&self.index.due, now) {
                 let entry = self.table.entries[&offset].clone();
                 self.set(offset, Some(Entry { state: EntryState::Available, ..entry }));
-            } else if let Some(offset) = first_until(&self.index.expiries, Timestamp(now.0 - 1)) {
+            } else if let Some(offset) = first_until(&self.index.expiries, Timestamp(now.0 - 1))
+                && !self.has_doubts(now)
+            {
                 self.give_up(offset, DeathReason::Expired, now);
             } else {
                 return;
@@ -257,40 +286,12 @@ impl Backlog {
     pub fn next_timer(&self) -> Option<Timestamp> {
         let first = |timers: &BTreeSet<(Timestamp, Offset)>| timers.first().map(|(time, _)| *time);
         let deadline = first(&self.index.deadlines).map(|time| time.max(self.leases_expire_from));
-        let expiry = first(&self.index.expiries).map(|time| after(time, 1));
+        let expiry = first(&self.index.expiries).into_iter().chain(first(&self.doubted)).min();
+        let expiry = expiry.map(|time| after(time, 1));
         [deadline, first(&self.index.due), expiry].into_iter().flatten().min()
     }
 
-    /// Forgets the records below `log_start`, and returns how many of them were unfinished.
-    pub fn trim(&mut self, log_start: Offset) -> u64 {
-        let gone: Vec<_> = self.table.entries.range(..log_start).map(|(at, _)| *at).collect();
-        let unread = log_start.0.saturating_sub(self.table.cursor.0);
-        gone.iter().for_each(|offset| self.set(*offset, None));
-        self.skip_to(log_start);
-        gone.len() as u64 + unread
-    }
-
-    /// Finishes all records below `end` that are ready or delayed, and returns their number.
-    pub fn purge(&mut self, end: Offset) -> u64 {
-        let is_idle =
-            |it: &Entry| matches!(it.state, EntryState::Available | EntryState::Waiting(_));
-        let idle = self.table.entries.range(..end).filter(|(_, entry)| is_idle(entry));
-        let purged: Vec<_> = idle.map(|(offset, _)| *offset).collect();
-        let unread = end.0.saturating_sub(self.table.cursor.0);
-        purged.iter().for_each(|offset| self.set(*offset, None));
-        self.skip_to(end);
-        purged.len() as u64 + unread
-    }
-
-    /// Makes exactly the records from `offset` on unfinished, and ends all leases.
-    pub fn seek(&mut self, offset: Offset) {
-        (self.table.cursor, self.index) = (offset, Index::default());
-        (self.is_cleared, self.is_changed) = (true, true);
-        self.table.entries.clear();
-        self.changed.clear();
-    }
-
-    fn new_entry(&self, record: &RecordInfo, now: Timestamp) -> Entry {
+    pub(super) fn new_entry(&self, record: &RecordInfo, now: Timestamp) -> Entry {
         Entry {
             timestamp: record.timestamp,
             expires: self.expiry_of(record),
@@ -311,9 +312,12 @@ impl Backlog {
         if let Some(old) = self.table.entries.remove(&offset) {
             self.index.remove(offset, &old);
         }
-        if let Some(entry) = entry {
-            self.index.insert(offset, &entry);
-            self.table.entries.insert(offset, entry);
+        match entry {
+            Some(entry) => {
+                self.index.insert(offset, &entry);
+                self.table.entries.insert(offset, entry);
+            }
+            None => self.forget_dead_letter(offset),
         }
         self.changed.insert(offset);
         self.is_changed = true;

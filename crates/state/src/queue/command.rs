@@ -7,13 +7,14 @@
 //! change  0 remove: queue u64
 //!         1 update: queue u64 | cursor u64 | retains u8 | has_had_consumer u8 | clears u8
 //!                   | list of (offset u64, option entry), by offset
+//!         2 update history: queue u64 | history | list of (offset u64, is dead-lettered u8), by offset
 //! ```
 
 use std::collections::BTreeMap;
 
 use tidelog_types::Offset;
 
-use super::{Entry, QueueId};
+use super::{Entry, History, QueueId};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
@@ -30,7 +31,7 @@ pub enum Command {
     Change {
         /// The revision that the leader computed the changes from.
         revision: u64,
-        /// At most one change per queue.
+        /// The changes, which are applied in order.
         changes: Vec<TableChange>,
     },
     /// Like a trim, but stops at the first record that a queue retains.
@@ -60,6 +61,15 @@ pub enum TableChange {
         clears: bool,
         /// The changed entries. `None` marks a finished record.
         entries: BTreeMap<Offset, Option<Entry>>,
+    },
+    /// Replaces the history of a table. It needs the feature level `protection`.
+    UpdateHistory {
+        /// The queue.
+        queue: QueueId,
+        /// The new history.
+        history: Box<History>,
+        /// The offsets that join or leave [`Table::dead_lettered`](super::Table::dead_lettered).
+        dead_lettered: BTreeMap<Offset, bool>,
     },
 }
 
@@ -101,24 +111,27 @@ impl Command {
 }
 
 impl TableChange {
-    pub(super) const fn queue(&self) -> QueueId {
-        match self {
-            Self::Remove(queue) | Self::Update { queue, .. } => *queue,
-        }
-    }
-
     fn write(&self, writer: &mut Writer) {
-        let Self::Update { queue, cursor, retains, has_had_consumer, clears, entries } = self
-        else {
-            return writer.tag(0).u64(self.queue().0);
-        };
-        writer.tag(1).u64(queue.0);
-        writer.u64(cursor.0);
-        [retains, has_had_consumer, clears].into_iter().for_each(|flag| writer.flag(*flag));
-        writer.list(entries.iter(), |writer, (offset, entry)| {
-            writer.u64(offset.0);
-            writer.option(entry.as_ref(), |writer, entry| entry.write(writer));
-        });
+        match self {
+            Self::Remove(queue) => writer.tag(0).u64(queue.0),
+            Self::Update { queue, cursor, retains, has_had_consumer, clears, entries } => {
+                writer.tag(1).u64(queue.0);
+                writer.u64(cursor.0);
+                [retains, has_had_consumer, clears].into_iter().for_each(|flag| writer.flag(*flag));
+                writer.list(entries.iter(), |writer, (offset, entry)| {
+                    writer.u64(offset.0);
+                    writer.option(entry.as_ref(), |writer, entry| entry.write(writer));
+                });
+            }
+            Self::UpdateHistory { queue, history, dead_lettered } => {
+                writer.tag(2).u64(queue.0);
+                history.write(writer);
+                writer.list(dead_lettered.iter(), |writer, (offset, is_dead_lettered)| {
+                    writer.u64(offset.0);
+                    writer.flag(*is_dead_lettered);
+                });
+            }
+        }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -133,6 +146,12 @@ impl TableChange {
                 entries: reader.ascending_by_key(|reader| {
                     Ok((Offset(reader.u64()?), reader.option(Entry::read)?))
                 })?,
+            }),
+            2 => Ok(Self::UpdateHistory {
+                queue: QueueId(reader.u64()?),
+                history: Box::new(History::read(reader)?),
+                dead_lettered: reader
+                    .ascending_by_key(|reader| Ok((Offset(reader.u64()?), reader.flag()?)))?,
             }),
             _ => Err(reader.malformed()),
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tidelog_types::queue::{DELAY_MAX, LEASE_MAX};
@@ -9,6 +10,9 @@ use tidelog_types::{BrokerId, GroupName, Timestamp, TopicId};
 
 /// The longest name of a queue or an exchange, in bytes, as in AMQP.
 pub const NAME_BYTES_MAX: usize = 255;
+
+/// The namespace of a Kafka share group's queues is this prefix, followed by the group's id.
+pub const SHARE_NAMESPACE_PREFIX: &str = "share:";
 
 /// The longest deduplication window. A replica that rebuilds its index reads that much of the log.
 const DEDUP_WINDOW_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
@@ -65,7 +69,7 @@ impl fmt::Display for QualifiedName {
     }
 }
 
-/// A queue. Only its settings can change.
+/// A queue. Only its settings and its permissions can change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Queue {
@@ -77,9 +81,13 @@ pub struct Queue {
     pub topic: TopicId,
     /// The group that ACLs must name to let a client work on the queue.
     pub group: GroupName,
-    /// Whether the topic was created for the queue. Retention then keeps unfinished records, and
-    /// the topic is deleted with the queue.
+    /// Whether the topic was created for the queue, and is deleted with it.
     pub owns_topic: bool,
+    /// Whether the topic's `queue.protection` does not cover this queue, because its creator could
+    /// only read the topic. A reader must not be able to fill the disk.
+    pub is_guest: bool,
+    /// The user on whose behalf dead letters are written, if one is known.
+    pub delegator: Option<Delegator>,
     /// Where the queue starts in the partitions that its topic had when the queue was created.
     /// Partitions that are added later start at their first record.
     pub start: Start,
@@ -103,6 +111,8 @@ impl Queue {
             topic,
             group,
             owns_topic: false,
+            is_guest: false,
+            delegator: None,
             start: Start::Earliest,
             initial_partitions: 0,
             owner: None,
@@ -110,6 +120,24 @@ impl Queue {
             settings: QueueSettings::default(),
         }
     }
+
+    /// Whether the queue belongs to a Kafka share group.
+    #[must_use]
+    pub fn is_of_share_group(&self) -> bool {
+        self.name.namespace.starts_with(SHARE_NAMESPACE_PREFIX)
+    }
+}
+
+/// The user who chose a queue's dead-letter target, as ACLs saw that user at the time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Delegator {
+    /// The name that follows `User:` in the principal.
+    pub user: String,
+    /// The principals of the user's groups.
+    pub groups: Vec<String>,
+    /// The user's address.
+    pub host: Option<IpAddr>,
 }
 
 /// The first record of an existing topic that a new queue delivers.

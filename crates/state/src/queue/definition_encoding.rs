@@ -8,6 +8,9 @@
 //! start     0 earliest, 1 latest, or 2 and a time i64
 //! settings  the fields in the order of the struct: numbers as u64, flags and overflow as u8
 //! target    0 discard, 1 and a queue text, or 2, an exchange text and a routing key option text
+//!
+//! permissions  is_guest u8 | option delegator
+//! delegator    user text | list of groups text | host option text
 //! ```
 
 use std::collections::BTreeMap;
@@ -15,7 +18,8 @@ use std::collections::BTreeMap;
 use tidelog_types::{BrokerId, Timestamp, TopicId};
 
 use super::{
-    DeadLetterTarget, Overflow, Owner, QualifiedName, Queue, QueueId, QueueSettings, Start,
+    DeadLetterTarget, Delegator, Overflow, Owner, QualifiedName, Queue, QueueId, QueueSettings,
+    Start,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
@@ -48,6 +52,8 @@ impl Queue {
             topic: TopicId(reader.u128()?),
             group: reader.parse()?,
             owns_topic: reader.flag()?,
+            is_guest: false,
+            delegator: None,
             start: match reader.u8()? {
                 0 => Start::Earliest,
                 1 => Start::Latest,
@@ -59,6 +65,38 @@ impl Queue {
                 .option(|reader| Ok(Owner::new(BrokerId(reader.u32()?), reader.u64()?)))?,
             created: Timestamp(reader.i64()?),
             settings: QueueSettings::read(reader)?,
+        })
+    }
+
+    /// Whether the queue has fields that need the feature level `protection`.
+    pub(crate) const fn has_permissions(&self) -> bool {
+        self.is_guest || self.delegator.is_some()
+    }
+
+    pub(crate) fn write_permissions(&self, writer: &mut Writer) {
+        writer.flag(self.is_guest);
+        writer.option(self.delegator.as_ref(), |writer, delegator| delegator.write(writer));
+    }
+
+    pub(crate) fn read_permissions(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.is_guest = reader.flag()?;
+        self.delegator = reader.option(Delegator::read)?;
+        if self.has_permissions() { Ok(()) } else { Err(reader.malformed()) }
+    }
+}
+
+impl Delegator {
+    pub(crate) fn write(&self, writer: &mut Writer) {
+        writer.text(&self.user);
+        writer.list(self.groups.iter(), |writer, group| writer.text(group));
+        writer.option(self.host, |writer, host| writer.text(&host.to_string()));
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            user: reader.text()?,
+            groups: reader.list(Reader::text)?,
+            host: reader.option(Reader::parse)?,
         })
     }
 }

@@ -21,6 +21,9 @@
 //!                               +----------------------------------+
 //! ```
 //!
+//! A record that is finished without an ack or a dead letter is a drop, which the table's
+//! [`History`] counts with its reason.
+//!
 //! # Deciding and replicating
 //!
 //! Applying an entry cannot read records, so the partition's leader makes all decisions. It keeps
@@ -35,23 +38,30 @@
 //! records of a round share. In return, a failover redelivers nothing, delivery counts are exact,
 //! and each key keeps its order.
 
+mod accounting;
 mod backlog;
+mod boundary;
 mod command;
 mod definition;
 mod definition_encoding;
+mod expiry;
+mod history;
 mod index;
+mod position;
 mod settle;
 mod table;
 
 pub use backlog::{Backlog, Counts, RecordInfo};
+pub use boundary::Boundary;
 pub use command::{Command, TableChange};
 pub use definition::{
-    DeadLetterTarget, NAME_BYTES_MAX, Overflow, Owner, QualifiedName, Queue, QueueId,
-    QueueSettings, Start,
+    DeadLetterTarget, Delegator, NAME_BYTES_MAX, Overflow, Owner, QualifiedName, Queue, QueueId,
+    QueueSettings, SHARE_NAMESPACE_PREFIX, Start,
 };
 pub(crate) use definition_encoding::{read_name, read_pairs, write_name, write_pairs};
+pub use history::{History, Replay};
 pub use settle::{Action, SettleOutcome};
 pub use table::{
-    DeathReason, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Entry, EntryState, LeaseId,
-    QUEUES_PER_TOPIC_MAX, Table, Tables,
+    DEAD_LETTERED_MAX, DeathReason, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Entry,
+    EntryState, LeaseId, QUEUES_PER_TOPIC_MAX, Table, Tables,
 };

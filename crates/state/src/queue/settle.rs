@@ -159,7 +159,7 @@ impl Backlog {
             || (reason == DeathReason::Expired && settings.discards_expired)
             || canary!(DeadLetterDropped)
         {
-            return self.set(offset, None);
+            return self.drop_record(offset, reason.into());
         }
         let bytes_max = if self.index.dying.len() < ERROR_TEXTS_MAX { ERROR_BYTES_MAX } else { 0 };
         let end = (0..=bytes_max.min(error.len())).rfind(|end| error.is_char_boundary(*end));

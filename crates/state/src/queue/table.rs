@@ -7,13 +7,16 @@
 //!         | first_delivered i64 | lease u64 | state
 //! state   0 available | 1 leased: deadline i64 | 2 waiting: due i64
 //!         | 3 dying: reason u8, since i64, error text
+//!
+//! histories  for each table: history (see `history.rs`) | list of dead-lettered offsets u64
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use tidelog_types::queue::DropReason;
 use tidelog_types::{Offset, Timestamp};
 
-use super::{QueueId, TableChange};
+use super::{History, QueueId, TableChange};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
@@ -23,6 +26,10 @@ pub const ENTRIES_PER_QUEUE_MAX: usize = 60_000;
 
 /// The same limit for all queues of a partition together.
 pub const ENTRIES_PER_PARTITION_MAX: usize = 100_000;
+
+/// The most dead-lettered records that a queue remembers in a partition. A redrive sends a copy of
+/// an older one.
+pub const DEAD_LETTERED_MAX: usize = 50_000;
 
 /// The most queues on one topic.
 pub const QUEUES_PER_TOPIC_MAX: usize = 100;
@@ -46,6 +53,7 @@ impl LeaseId {
 pub struct Tables {
     revision: u64,
     tables: BTreeMap<QueueId, Table>,
+    has_histories: bool,
 }
 
 /// One queue's progress in a partition.
@@ -62,13 +70,17 @@ pub struct Table {
     pub has_had_consumer: bool,
     /// The unfinished records below the cursor.
     pub entries: BTreeMap<Offset, Entry>,
+    /// The counters, and the last start, seek or purge.
+    pub history: History,
+    /// The records that a redrive may revive. They are replicated with the history.
+    pub dead_lettered: BTreeSet<Offset>,
 }
 
 /// An unfinished record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The record's timestamp.
+    /// When the record entered the queue.
     pub timestamp: Timestamp,
     /// When the record expires, unless it is leased then.
     pub expires: Option<Timestamp>,
@@ -136,7 +148,24 @@ impl DeathReason {
     }
 }
 
+impl From<DeathReason> for DropReason {
+    fn from(reason: DeathReason) -> Self {
+        match reason {
+            DeathReason::Rejected => Self::Rejected,
+            DeathReason::DeliveryLimit => Self::DeliveryLimit,
+            DeathReason::Expired => Self::Expired,
+            DeathReason::MaxLength => Self::MaxLength,
+        }
+    }
+}
+
 impl Tables {
+    /// Whether a leader has replicated a [`History`], which needs the feature level `protection`.
+    #[must_use]
+    pub const fn has_histories(&self) -> bool {
+        self.has_histories
+    }
+
     /// The number of commands that have changed the tables.
     #[must_use]
     pub const fn revision(&self) -> u64 {
@@ -155,29 +184,46 @@ impl Tables {
         self.tables.values().filter(|table| table.retains).map(Table::first_unfinished).min()
     }
 
+    /// The first offset that any queue has yet to read.
+    pub(crate) fn lowest_cursor(&self) -> Option<Offset> {
+        self.tables.values().map(|table| table.cursor).min()
+    }
+
     pub(crate) fn apply(&mut self, changes: &[TableChange]) {
         self.revision += 1;
-        for change in changes {
-            let TableChange::Update { queue, cursor, retains, has_had_consumer, clears, entries } =
-                change
-            else {
-                self.tables.remove(&change.queue());
-                continue;
-            };
-            let table = self.tables.entry(*queue).or_default();
-            if *clears {
-                table.entries.clear();
+        changes.iter().for_each(|change| self.apply_one(change));
+    }
+
+    fn apply_one(&mut self, change: &TableChange) {
+        match change {
+            TableChange::Remove(queue) => drop(self.tables.remove(queue)),
+            TableChange::Update { queue, cursor, retains, has_had_consumer, clears, entries } => {
+                let table = self.tables.entry(*queue).or_default();
+                if *clears {
+                    table.entries.clear();
+                }
+                (table.cursor, table.retains) = (*cursor, *retains);
+                table.has_had_consumer = *has_had_consumer;
+                for (offset, entry) in entries {
+                    match entry {
+                        Some(entry) => table.entries.insert(*offset, entry.clone()),
+                        None => table.entries.remove(offset),
+                    };
+                }
+                // A correct leader leaves nothing at or above the cursor.
+                table.entries.split_off(cursor);
             }
-            (table.cursor, table.retains) = (*cursor, *retains);
-            table.has_had_consumer = *has_had_consumer;
-            for (offset, entry) in entries {
-                match entry {
-                    Some(entry) => table.entries.insert(*offset, entry.clone()),
-                    None => table.entries.remove(offset),
-                };
+            TableChange::UpdateHistory { queue, history, dead_lettered } => {
+                let Some(table) = self.tables.get_mut(queue) else { return };
+                self.has_histories = true;
+                table.history.clone_from(history);
+                for (offset, is_dead_lettered) in dead_lettered {
+                    match is_dead_lettered {
+                        true => table.dead_lettered.insert(*offset),
+                        false => table.dead_lettered.remove(offset),
+                    };
+                }
             }
-            // A correct leader leaves nothing at or above the cursor.
-            table.entries.split_off(cursor);
         }
     }
 
@@ -199,7 +245,23 @@ impl Tables {
         let revision = reader.u64()?;
         let tables =
             reader.ascending_by_key(|reader| Ok((QueueId(reader.u64()?), Table::read(reader)?)))?;
-        Ok(Self { revision, tables })
+        Ok(Self { revision, tables, has_histories: false })
+    }
+
+    pub(crate) fn write_histories(&self, writer: &mut Writer) {
+        for table in self.tables.values() {
+            table.history.write(writer);
+            writer.list(table.dead_lettered.iter(), |writer, offset| writer.u64(offset.0));
+        }
+    }
+
+    pub(crate) fn read_histories(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.has_histories = true;
+        for table in self.tables.values_mut() {
+            table.history = History::read(reader)?;
+            table.dead_lettered = reader.ascending(|reader| reader.u64().map(Offset))?;
+        }
+        Ok(())
     }
 }
 
@@ -223,6 +285,7 @@ impl Table {
             has_had_consumer: reader.flag()?,
             entries: reader
                 .ascending_by_key(|reader| Ok((Offset(reader.u64()?), Entry::read(reader)?)))?,
+            ..Self::default()
         };
         let is_valid = table.entries.range(table.cursor..).next().is_none();
         if is_valid { Ok(table) } else { Err(reader.malformed()) }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tidelog_types::{BrokerId, ErrorCode, GroupName, Timestamp, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, GroupName, Timestamp, TopicId};
 
 use super::exchange::is_worth_storing;
 use super::{BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, QUEUES_MAX, QueueTables};
 use crate::metadata::{Change, Command, Machine, Outcome, Rejection, Reply};
-use crate::queue::{QUEUES_PER_TOPIC_MAX, QualifiedName, Queue, QueueId, QueueSettings};
+use crate::queue::{Delegator, QUEUES_PER_TOPIC_MAX, QualifiedName, Queue, QueueId, QueueSettings};
 
 /// A change to the queues or exchanges.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +31,19 @@ pub enum QueueChange {
     Unbind(QualifiedName, Binding),
     /// Replaces the configs of a Kafka share group.
     ConfigureShareGroup(GroupName, BTreeMap<String, String>),
+    /// Like `Configure`, for settings with a new dead-letter target, and the user who chose it.
+    Redirect(QueueId, Box<QueueSettings>, Option<Delegator>),
+}
+
+impl QueueChange {
+    /// The feature level that the change needs.
+    pub(in crate::metadata) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Create(queue, _) if queue.has_permissions() => FeatureLevel::PROTECTION,
+            Self::Redirect(..) => FeatureLevel::PROTECTION,
+            _ => FeatureLevel::QUEUES,
+        }
+    }
 }
 
 /// The topic of a new queue. The fields are those of [`Command::CreateTopic`].
@@ -69,7 +82,9 @@ impl Machine {
                 self.create_queue(queue, topic.as_ref(), now, changes)?;
             }
             QueueChange::Delete(id) => self.delete_queue(*id, changes)?,
-            QueueChange::Configure(id, settings) => self.queues_mut().configure(*id, settings)?,
+            QueueChange::Configure(id, settings) => {
+                self.queues_mut().configure(*id, settings)?;
+            }
             QueueChange::CreateExchange(name, new) => {
                 self.queues_mut().create_exchange(name, new)?
             }
@@ -79,6 +94,9 @@ impl Machine {
             QueueChange::ConfigureShareGroup(group, configs) => {
                 self.queues_mut().configure_share_group(group, configs)?;
             }
+            QueueChange::Redirect(id, settings, delegator) => {
+                self.queues_mut().configure(*id, settings)?.delegator.clone_from(delegator);
+            }
         }
         Ok(Outcome::ConfigsSet)
     }
@@ -87,9 +105,12 @@ impl Machine {
     pub(in crate::metadata) fn remove_queues_on(&mut self, topic: TopicId) {
         let ids: Vec<_> = self.queues.on_topic(topic).map(|queue| queue.id).collect();
         ids.into_iter().for_each(|id| self.queues_mut().remove(id));
+        if self.queues.used_topics.contains(&topic) {
+            self.queues_mut().used_topics.remove(&topic);
+        }
     }
 
-    fn queues_mut(&mut self) -> &mut QueueTables {
+    pub(super) fn queues_mut(&mut self) -> &mut QueueTables {
         Arc::make_mut(&mut self.queues)
     }
 
@@ -108,10 +129,13 @@ impl Machine {
         below(on_topic, QUEUES_PER_TOPIC_MAX, "the topic", "queues")?;
         if let Some(topic) = new_topic {
             self.create_topic(&topic.command(queue.topic), now, changes)?;
+            self.protect(queue.topic);
         }
+        // A queue that is restored from a backup owns its topic again.
+        let is_restored = queue.owns_topic && self.feature_level >= FeatureLevel::PROTECTION;
         let queue = Queue {
             id: QueueId(self.applied.expect("a command is being applied").index.0),
-            owns_topic: new_topic.is_some(),
+            owns_topic: new_topic.is_some() || is_restored,
             initial_partitions: self.changeable_topic(queue.topic)?.partitions.len() as u32,
             created: now,
             ..queue.clone()
@@ -122,6 +146,7 @@ impl Machine {
 
     fn delete_queue(&mut self, id: QueueId, changes: &mut Vec<Change>) -> Result<(), Rejection> {
         let Some(queue) = self.queues.get(id).cloned() else { return Ok(()) };
+        self.note_use(&queue);
         if queue.owns_topic && self.queues.on_topic(queue.topic).count() == 1 {
             self.delete_topic(queue.topic, changes)?;
         }
@@ -131,14 +156,19 @@ impl Machine {
 }
 
 impl QueueTables {
-    fn configure(&mut self, id: QueueId, settings: &QueueSettings) -> Result<(), Rejection> {
+    fn configure(
+        &mut self,
+        id: QueueId,
+        settings: &QueueSettings,
+    ) -> Result<&mut Queue, Rejection> {
         let queue = self.queues.get_mut(&id).ok_or_else(|| not_found("the queue was deleted"))?;
         if settings.ordered != queue.settings.ordered {
             let message = format!("cannot change whether queue {} is ordered", queue.name);
             return Err(Rejection::new(ErrorCode::InvalidConfig, message));
         }
-        Arc::make_mut(queue).settings = settings.clone();
-        Ok(())
+        let queue = Arc::make_mut(queue);
+        queue.settings = settings.clone();
+        Ok(queue)
     }
 
     fn create_exchange(&mut self, name: &QualifiedName, new: &Exchange) -> Result<(), Rejection> {

@@ -5,6 +5,7 @@
 //! change    tag u8 | fields in the order of the enum
 //!             1 create     2 configure     3 delete     4 create exchange   5 delete exchange
 //!             6 bind       7 unbind        8 configure share group
+//!             9 create, followed by the queue's permissions             10 redirect
 //! topic     name text | partitions option u32 | replication_factor option u32
 //!           | configs list of (text, text) | rotation u32 | unreachable list of u32
 //! exchange  kind u8 | durable u8 | auto_delete u8 | internal u8 | alternate option text
@@ -13,11 +14,12 @@
 //!           | list of (name text, value option bytes), by name
 //! tables    list of queues, by id | list of (name, exchange), by name
 //!           | list of (group text, list of (text, text)), by group
+//! additions list of (queue u64, permissions), by queue | list of used topics u128, ascending
 //! ```
 
 use std::sync::Arc;
 
-use tidelog_types::BrokerId;
+use tidelog_types::{BrokerId, TopicId};
 
 use super::{
     Binding, Destination, Exchange, ExchangeKind, HeaderMatch, NewQueueTopic, QueueChange,
@@ -25,7 +27,9 @@ use super::{
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
-use crate::queue::{Queue, QueueId, QueueSettings, read_name, read_pairs, write_name, write_pairs};
+use crate::queue::{
+    Delegator, Queue, QueueId, QueueSettings, read_name, read_pairs, write_name, write_pairs,
+};
 
 const KINDS: [ExchangeKind; 4] =
     [ExchangeKind::Direct, ExchangeKind::Fanout, ExchangeKind::Topic, ExchangeKind::Headers];
@@ -34,8 +38,11 @@ impl QueueChange {
     pub(in crate::metadata) fn write(&self, writer: &mut Writer) {
         match self {
             Self::Create(queue, topic) => {
-                queue.write(writer.tag(1));
+                queue.write(writer.tag(if queue.has_permissions() { 9 } else { 1 }));
                 writer.option(topic.as_ref(), write_topic);
+                if queue.has_permissions() {
+                    queue.write_permissions(writer);
+                }
             }
             Self::Configure(id, settings) => {
                 writer.tag(2).u64(id.0);
@@ -59,6 +66,11 @@ impl QueueChange {
                 writer.tag(8).text(group.as_str());
                 write_pairs(writer, configs);
             }
+            Self::Redirect(id, settings, delegator) => {
+                writer.tag(10).u64(id.0);
+                settings.write(writer);
+                writer.option(delegator.as_ref(), |writer, delegator| delegator.write(writer));
+            }
         }
     }
 
@@ -72,6 +84,17 @@ impl QueueChange {
             6 => Self::Bind(read_name(reader)?, read_binding(reader)?),
             7 => Self::Unbind(read_name(reader)?, read_binding(reader)?),
             8 => Self::ConfigureShareGroup(reader.parse()?, read_pairs(reader)?),
+            9 => {
+                let mut queue = Queue::read(reader)?;
+                let topic = reader.option(read_topic)?;
+                queue.read_permissions(reader)?;
+                Self::Create(Box::new(queue), topic)
+            }
+            10 => Self::Redirect(
+                QueueId(reader.u64()?),
+                Box::new(QueueSettings::read(reader)?),
+                reader.option(Delegator::read)?,
+            ),
             _ => return Err(reader.malformed()),
         })
     }
@@ -101,6 +124,33 @@ impl QueueTables {
         queues.into_values().for_each(|queue| tables.insert(queue));
         let is_valid = tables.names.len() == tables.queues.len() && !tables.is_empty();
         if is_valid { Ok(tables) } else { Err(reader.malformed()) }
+    }
+
+    /// Whether the tables hold anything that needs the feature level `protection`.
+    pub(in crate::metadata) fn has_additions(&self) -> bool {
+        !self.used_topics.is_empty() || self.all().any(|queue| queue.has_permissions())
+    }
+
+    pub(in crate::metadata) fn write_additions(&self, writer: &mut Writer) {
+        let queues: Vec<_> = self.all().filter(|queue| queue.has_permissions()).collect();
+        writer.list(queues.into_iter(), |writer, queue| {
+            writer.u64(queue.id.0);
+            queue.write_permissions(writer);
+        });
+        writer.list(self.used_topics.iter(), |writer, topic| writer.u128(topic.0));
+    }
+
+    pub(in crate::metadata) fn read_additions(
+        &mut self,
+        reader: &mut Reader<'_>,
+    ) -> Result<(), DecodeError> {
+        reader.ascending(|reader| {
+            let id = QueueId(reader.u64()?);
+            let queue = self.queues.get_mut(&id).ok_or_else(|| reader.malformed())?;
+            Arc::make_mut(queue).read_permissions(reader).map(|()| id)
+        })?;
+        self.used_topics = reader.ascending(|reader| reader.u128().map(TopicId))?;
+        Ok(())
     }
 }
 

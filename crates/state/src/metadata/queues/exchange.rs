@@ -19,6 +19,16 @@ const BUILT_IN: [(&str, ExchangeKind); 5] = [
 /// A header of a record that is being routed.
 pub type RoutedHeader<'a> = (&'a str, Option<&'a [u8]>);
 
+/// How a record reaches a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Hop {
+    /// Through a binding, which a user with access to the queue has made.
+    Binding,
+    /// Through the default exchange, because the routing key names the queue.
+    Name,
+}
+
 /// Routes records to queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -141,11 +151,24 @@ impl QueueTables {
         key: &str,
         headers: &[RoutedHeader<'_>],
     ) -> BTreeSet<QueueId> {
-        let (mut queues, mut visited) = (BTreeSet::new(), BTreeSet::new());
+        self.trace_route(exchange, key, headers).into_keys().collect()
+    }
+
+    /// Like [`QueueTables::route`], with the last hop to each queue.
+    #[must_use]
+    pub fn trace_route(
+        &self,
+        exchange: &QualifiedName,
+        key: &str,
+        headers: &[RoutedHeader<'_>],
+    ) -> BTreeMap<QueueId, Hop> {
+        let (mut queues, mut visited) = (BTreeMap::new(), BTreeSet::new());
         let mut pending = vec![&*exchange.name];
         while let Some(name) = pending.pop() {
-            if name.is_empty() {
-                queues.extend(self.names.get(&exchange.sibling(key)));
+            if name.is_empty()
+                && let Some(id) = self.names.get(&exchange.sibling(key))
+            {
+                queues.entry(*id).or_insert(Hop::Name);
             }
             let stored = self.exchanges.get(&exchange.sibling(name));
             let Some(current) = stored.filter(|_| visited.insert(name)) else { continue };
@@ -153,7 +176,7 @@ impl QueueTables {
             pending.extend(current.alternate.as_deref().filter(|_| destinations.is_empty()));
             for destination in destinations {
                 match destination {
-                    Destination::Queue(id) => drop(queues.insert(*id)),
+                    Destination::Queue(id) => _ = queues.insert(*id, Hop::Binding),
                     Destination::Exchange(name) => pending.push(name),
                 }
             }

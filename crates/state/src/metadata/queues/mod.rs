@@ -1,10 +1,12 @@
 //! The definitions of queues, and the exchanges that route records to them.
 //!
-//! `change` applies the commands, `exchange` routes, and `encoding` has the formats.
+//! `change` applies the commands, `exchange` routes, `protection` decides whose records retention
+//! spares, and `encoding` has the formats.
 
 mod change;
 mod encoding;
 mod exchange;
+mod protection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,8 +14,11 @@ use std::sync::Arc;
 use tidelog_types::{GroupName, TopicId};
 
 pub use self::change::{NewQueueTopic, QueueChange};
-pub use self::exchange::{Binding, Destination, Exchange, ExchangeKind, HeaderMatch, RoutedHeader};
-use crate::queue::{QualifiedName, Queue, QueueId};
+pub use self::exchange::{
+    Binding, Destination, Exchange, ExchangeKind, HeaderMatch, Hop, RoutedHeader,
+};
+pub(super) use self::protection::QUEUE_PROTECTION;
+use crate::queue::{QualifiedName, Queue, QueueId, SHARE_NAMESPACE_PREFIX};
 
 /// The most queues in a cluster.
 pub const QUEUES_MAX: usize = 100_000;
@@ -36,6 +41,8 @@ pub struct QueueTables {
     topics: BTreeSet<(TopicId, QueueId)>,
     exchanges: BTreeMap<QualifiedName, Arc<Exchange>>,
     share_groups: BTreeMap<GroupName, BTreeMap<String, String>>,
+    /// The protected topics that have outlived a queue, which may have finished their records.
+    used_topics: BTreeSet<TopicId>,
 }
 
 impl QueueTables {
@@ -71,6 +78,22 @@ impl QueueTables {
     pub fn on_topic(&self, topic: TopicId) -> impl Iterator<Item = &Arc<Queue>> {
         let all = (topic, QueueId(0))..=(topic, QueueId(u64::MAX));
         self.topics.range(all).map(|(_, id)| &self.queues[id])
+    }
+
+    /// The stored exchanges of a namespace. Built-in ones are stored only while they have bindings.
+    pub fn exchanges_in<'a>(
+        &'a self,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = (&'a QualifiedName, &'a Arc<Exchange>)> {
+        let from = self.exchanges.range(QualifiedName::new(namespace, "")..);
+        from.take_while(move |(name, _)| *name.namespace == *namespace)
+    }
+
+    /// Whether a Kafka share group with this id has a queue.
+    #[must_use]
+    pub fn has_share_group(&self, id: &str) -> bool {
+        let first = QualifiedName::new(&format!("{SHARE_NAMESPACE_PREFIX}{id}"), "");
+        self.from_name(&first).next().is_some_and(|queue| queue.name.namespace == first.namespace)
     }
 
     /// The configs that are set for a Kafka share group.

@@ -48,9 +48,11 @@ impl Replica {
 
     /// Replicates the backlog's changes, and checks that the replica then has the same table.
     fn commit(&mut self, backlog: &mut Backlog) {
-        if let Some(change) = backlog.take_change() {
+        let changes = [backlog.take_change(), backlog.take_history_change(false)];
+        let changes = Vec::from_iter(changes.into_iter().flatten());
+        if !changes.is_empty() {
             let revision = self.0.queues().revision();
-            let outcome = self.apply(&Command::Change { revision, changes: vec![change] });
+            let outcome = self.apply(&Command::Change { revision, changes });
             assert_eq!(outcome, Outcome::None);
         }
         assert_eq!(&self.0.queues().all()[&backlog.queue().id], backlog.table());
