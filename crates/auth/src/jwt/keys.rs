@@ -38,14 +38,30 @@ impl KeySet {
     /// # Errors
     /// If the document is malformed or has no usable key.
     pub fn parse(json: &[u8]) -> Result<Self, Rejected> {
+        let keys = Self::parse_published(json)?;
+        keys.check().map(|()| keys)
+    }
+
+    /// Like [`KeySet::parse`], but the set may have no usable key. It then accepts no token.
+    ///
+    /// # Errors
+    /// If the document is malformed.
+    pub fn parse_published(json: &[u8]) -> Result<Self, Rejected> {
         let document: Document = serde_json::from_slice(json).map_err(|_| {
             Rejected::new(r#"it is not a JSON Web Key Set: expected {"keys": [...]}"#)
         })?;
-        let keys: Vec<_> = document.keys.iter().filter_map(Key::parse).collect();
-        if keys.is_empty() {
+        Ok(Self(document.keys.iter().filter_map(Key::parse).collect()))
+    }
+
+    /// Checks that the set has a key.
+    ///
+    /// # Errors
+    /// If it has none.
+    pub fn check(&self) -> Result<(), Rejected> {
+        if self.0.is_empty() {
             return Err(Rejected::new("it has no RSA, P-256, P-384 or Ed25519 signing key"));
         }
-        Ok(Self(keys))
+        Ok(())
     }
 
     /// The keys with this id, or all keys if the token names none.

@@ -40,6 +40,7 @@ struct Header {
     alg: String,
     kid: Option<String>,
     crit: Option<Value>,
+    typ: Option<Value>,
 }
 
 impl<'a> Jwt<'a> {
@@ -59,6 +60,14 @@ impl<'a> Jwt<'a> {
             return Err(Rejected::new("the JWT has critical extensions, which are not supported"));
         }
         Ok(Self { header, signed, payload, signature: decode(signature).ok_or_else(malformed)? })
+    }
+
+    /// Whether the header says that this is an access token (RFC 9068, section 2.1). An ID token
+    /// for the same audience does not.
+    #[must_use]
+    pub fn is_access_token(&self) -> bool {
+        let given = self.header.typ.as_ref().and_then(Value::as_str).unwrap_or_default();
+        ["at+jwt", "application/at+jwt"].iter().any(|name| name.eq_ignore_ascii_case(given))
     }
 
     /// Whether `keys` has the key that the token names.
@@ -137,6 +146,18 @@ impl Claims {
             one => one.map(std::slice::from_ref).unwrap_or_default(),
         };
         values.iter().filter_map(Value::as_str)
+    }
+
+    /// Whether the provider has left a claim out of the token, and holds it elsewhere. OpenID Connect
+    /// Core, section 5.6.2, lists such claims in `_claim_names`. Entra ID also sets `hasgroups`.
+    #[must_use]
+    pub fn is_held_elsewhere(&self, name: &str) -> bool {
+        let is_listed =
+            |name| self.0.get("_claim_names").is_some_and(|all| all.get(name).is_some());
+        let has_groups = self.0.get("hasgroups").is_some_and(|flag| flag == true || flag == "true");
+        is_listed(name)
+            || name.split_once('.').is_some_and(|(first, _)| is_listed(first))
+            || (name == "groups" && has_groups)
     }
 
     /// Looks up a claim by its name, or else by a path with dots, such as `realm_access.roles`.

@@ -230,7 +230,9 @@ keys! {
     "security.oidc.user_claim": String = security.oidc.user_claim;
     "The claim that names the user. The principal is `User:oidc:` followed by its value. Don't choose a claim that users can edit."
     "security.oidc.groups_claim": Option<String> = security.oidc.groups_claim;
-    "The claim that lists the user's groups, such as `groups` or `realm_access.roles`. Each adds the principal `Group:oidc:` followed by its name."
+    "The claim that lists the user's groups, such as `groups` or `realm_access.roles`. Each adds the principal `Group:oidc:` followed by its name. A token that says that the claim is held elsewhere is refused."
+    "security.oidc.require_at_jwt": bool = security.oidc.require_at_jwt;
+    "Whether a token's header must have the type `at+jwt` (RFC 9068). This refuses ID tokens for the same audience. Turn it on if your provider sets that type."
     "limits.in_flight_bytes": ByteSize = limits.in_flight_bytes in "1MiB" to "64GiB";
     "The memory for produced batches that are waiting for an ack, across all partitions. When it is full, producers are told to back off. A higher value uses more memory."
     "limits.in_flight_bytes_per_partition": ByteSize = limits.in_flight_bytes_per_partition in "1MiB" to "64GiB";

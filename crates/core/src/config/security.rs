@@ -68,12 +68,15 @@ pub struct OidcConfig {
     pub user_claim: String,
     /// The claim that lists the user's groups.
     pub groups_claim: Option<String>,
+    /// Whether a token must have the type `at+jwt`.
+    pub require_at_jwt: bool,
 }
 
 impl Default for OidcConfig {
     fn default() -> Self {
         let (issuer, audience, jwks, jwks_ca, groups_claim) = Default::default();
-        Self { issuer, audience, jwks, jwks_ca, user_claim: "sub".to_owned(), groups_claim }
+        let user_claim = "sub".to_owned();
+        Self { issuer, audience, jwks, jwks_ca, user_claim, groups_claim, require_at_jwt: false }
     }
 }
 

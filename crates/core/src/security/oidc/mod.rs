@@ -1,7 +1,8 @@
 //! Accepts the access tokens of an OIDC provider, and keeps its public keys up to date.
 //!
 //! The keys come only from the configured file or address. If they cannot be read again, the known
-//! keys stay in use, so an outage of the provider doesn't lock out clients that have a token.
+//! keys stay in use, so an outage of the provider doesn't lock out clients that have a token. A set
+//! that can be read replaces them, even if it is empty.
 
 mod download;
 
@@ -59,13 +60,18 @@ impl Oidc {
             return Err(Failure::rejected("the broker accepts no JWTs: security.oidc is not set"));
         };
         let token = Jwt::parse(text)?;
+        if config.require_at_jwt && !token.is_access_token() {
+            return Err(Failure::rejected(
+                "the JWT's type is not at+jwt, so it is no access token",
+            ));
+        }
         let current = || self.keys.borrow().set.clone();
         if !current().is_some_and(|keys| token.has_key_in(&keys)) {
             self.refresh_for_unknown_key().await;
         }
         let keys =
             current().ok_or_else(|| core.unavailable("waiting for the OIDC provider's keys"))?;
-        login(config, &token.verify(&keys, issuer, audience, core.env.node.clock.now())?)
+        login(config, &token.verify(&keys, issuer, audience, core.now())?)
     }
 
     /// Refreshes the keys, unless a token has caused that within the last minute.
@@ -93,9 +99,11 @@ impl Oidc {
                 true => download::get(core, source, config.jwks_ca.clone()).await,
                 false => read_file(core, source.clone()).await,
             };
-            let loaded = json.and_then(|json| KeySet::parse(&json).map_err(|err| err.to_string()));
-            let interval =
-                if is_remote && loaded.is_ok() { DOWNLOAD_INTERVAL } else { RETRY_INTERVAL };
+            let parse =
+                |json: Vec<u8>| KeySet::parse_published(&json).map_err(|err| err.to_string());
+            let loaded = json.and_then(parse);
+            let has_keys = loaded.as_ref().is_ok_and(|keys| keys.check().is_ok());
+            let interval = if is_remote && has_keys { DOWNLOAD_INTERVAL } else { RETRY_INTERVAL };
             self.keys.send_modify(|keys| keys.update(source, loaded));
             let _ = timeout(interval, self.refresh_now.notified()).await;
         }
@@ -108,9 +116,14 @@ impl Keys {
         self.refreshes += 1;
         match loaded {
             Ok(set) => {
-                if self.problem.take().is_some() || self.set.as_deref() != Some(&set) {
-                    info!(source, "loaded the OIDC provider's keys");
+                let refusal = |err| format!("every JWT is refused because of {source}: {err}");
+                let problem = set.check().err().map(refusal);
+                match &problem {
+                    _ if problem == self.problem && self.set.as_deref() == Some(&set) => {}
+                    Some(_) => warn!(source, "the OIDC provider has no keys, refusing all JWTs"),
+                    None => info!(source, "loaded the OIDC provider's keys"),
                 }
+                self.problem = problem;
                 self.set = Some(Arc::new(set));
             }
             Err(err) => {
@@ -139,6 +152,15 @@ fn login(config: &OidcConfig, claims: &Claims) -> Result<Login, Failure> {
     let login = Login::new(&format!("oidc:{user}"), Proof::Jwt);
     validate_principal(&login.principal)
         .map_err(|err| Failure::rejected(format!("the JWT's claim {claim} is unusable: {err}")))?;
+    if let Some(claim) =
+        config.groups_claim.as_ref().filter(|claim| claims.is_held_elsewhere(claim))
+    {
+        // Taking the user for a member of no group would skip the groups' denials.
+        return Err(Failure::rejected(format!(
+            "the JWT does not list the user's groups, because the provider holds the claim {claim} \
+             elsewhere: limit it to the groups that are assigned to this application"
+        )));
+    }
     let groups = config.groups_claim.iter().flat_map(|claim| claims.texts(claim));
     let groups = groups.map(|group| format!("Group:oidc:{group}")).collect();
     Ok(Login { groups, expires: Some(claims.valid_until()), ..login })
