@@ -204,9 +204,11 @@ impl Core {
         *self.stopping.borrow()
     }
 
-    /// The broker's wall-clock time.
+    /// The wall-clock time that the brokers agree on. It is this broker's own time unless that is
+    /// far from the majority's, or the broker has not found its cluster yet.
+    #[expect(clippy::disallowed_methods, reason = "the only reading of the uncorrected clock")]
     pub fn now(&self) -> Timestamp {
-        self.env.node.clock.now()
+        self.node.get().map_or_else(|| self.env.node.clock.now(), Node::now)
     }
 
     /// The effective configuration.

@@ -39,6 +39,7 @@
 //! | `security` | authentication, ACLs, quotas and the audit log |
 //! | `api` | the calls of a session |
 //! | [`queues`] | leases records to workers, and relays them to any broker |
+//! | `partition` | the one writer for records that the broker encodes, and the partition of a key |
 //! | `tls` | the certificates of the listeners, and of connections to other brokers |
 //! | `peer` | calls between brokers; the only module that uses gRPC |
 //! | `cluster` | this broker's copy of the metadata, and proposals to the controller |
@@ -74,6 +75,7 @@ mod index;
 pub mod limits;
 mod metrics;
 mod network;
+mod partition;
 mod peer;
 pub mod queues;
 mod replicas;

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tidelog_state::metadata::AclTable;
+use tidelog_state::queue::Delegator;
 use tidelog_types::{AUDIT_TOPIC, ErrorCode};
 use tracing::debug;
 
@@ -12,8 +13,8 @@ use crate::config::AuthorizationMode;
 use crate::network::Endpoint;
 use crate::security::Transport;
 use crate::security::audit::{Event, EventKind};
-use crate::security::login::Login;
-use crate::security::policy::{Action, Decision, Subject, decide};
+use crate::security::login::{Login, Proof};
+use crate::security::policy::{Action, Decision, Subject, decide, is_admin};
 use crate::{Core, Error};
 
 /// One caller's access to the broker. Every method authorizes the caller first. Cloning is cheap.
@@ -63,6 +64,16 @@ impl Core {
     /// Opens a session for a task of this broker. Unlike a peer's calls, its calls are forwarded.
     pub(crate) fn own_session(self: &Arc<Self>) -> Session {
         Session { origin: Origin::Local, ..self.peer_session() }
+    }
+
+    /// Opens a session for a task that this broker does on behalf of `delegator`, whose current ACLs
+    /// apply.
+    pub(crate) fn delegated_session(self: &Arc<Self>, delegator: &Delegator) -> Session {
+        let mut login = Login::new(&delegator.user, Proof::Delegation);
+        login.groups = delegator.groups.as_slice().into();
+        login.is_admin = is_admin(&self.config.security, &login.principal, &login.groups);
+        let transport = Transport { host: delegator.host, tls: None };
+        Session::for_client(self, Endpoint::Client, &transport, Arc::new(login), "")
     }
 }
 
@@ -119,6 +130,47 @@ impl Session {
     ) -> Result<(), Error> {
         self.check_login()?;
         self.conclude(self.verdict(operation, resource), operation, resource)
+    }
+
+    /// Like [`Session::authorize`], for an action that another user has allowed. It needs no ACL
+    /// that allows it, but fails if one denies it.
+    pub(crate) fn refuse_if_denied(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Error> {
+        if self.is_broker() || self.core.authorization() == AuthorizationMode::Off {
+            return Ok(());
+        }
+        let tables = self.core.security_tables();
+        let action = Action::new(operation, resource);
+        match tables.as_ref().map(|tables| decide(tables.acls(), self.subject(), action)) {
+            Ok(decision) if decision.is_allowed() || decision == Decision::NoMatch => Ok(()),
+            Err(error) if self.core.authorization() == AuthorizationMode::Enforce => {
+                Err(error.clone())
+            }
+            _ => self.authorize(operation, resource),
+        }
+    }
+
+    /// Whether the ACLs let the caller write to at least one topic. A front end that cannot know the
+    /// topic before it has read a request uses this to decide how much to read.
+    #[must_use]
+    pub fn may_write_somewhere(&self) -> bool {
+        let action = Action::new(Operation::Write, Resource::Cluster);
+        self.core.authorization() != AuthorizationMode::Enforce
+            || self.login.is_admin
+            || (self.core.security_tables())
+                .is_ok_and(|tables| decide(tables.acls(), self.subject(), action).is_allowed())
+    }
+
+    /// The caller, for tasks that the broker later does on its behalf. `None` if it is anonymous.
+    pub(crate) fn as_delegator(&self) -> Option<Delegator> {
+        let mut delegator = Delegator::default();
+        self.login.user().clone_into(&mut delegator.user);
+        delegator.groups = self.login.groups.to_vec();
+        delegator.host = self.caller.host;
+        (!self.login.is_anonymous()).then_some(delegator)
     }
 
     /// Like [`Session::authorize`] for the cluster, but mode `warn` tolerates nothing. Otherwise any

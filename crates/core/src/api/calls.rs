@@ -6,7 +6,7 @@
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1;
 
-use super::queues::native as queues;
+use super::queues::{backup, native as queues};
 use super::schemas::native as schemas;
 use super::transactions::{describe, orphans, producer};
 use super::{causes, groups, keys, offsets, produce, records};
@@ -176,6 +176,10 @@ calls! {
     receive(ReceiveRequest) -> ReceiveResponse = queues::receive;
     /// Settles leased records.
     settle(SettleRequest) -> SettleResponse = queues::settle;
+    /// Returns a queue's definition, and its progress in one partition.
+    export_queue(ExportQueueRequest) -> ExportQueueResponse = backup::export, Group;
+    /// Restores a queue, and its progress in one partition.
+    import_queue(ImportQueueRequest) -> ImportQueueResponse = backup::import, Group;
 }
 
 calls! {

@@ -21,7 +21,8 @@ pub(crate) use sessions::Sessions;
 use std::sync::Arc;
 
 use tidelog_proto::v1::Error;
-use tidelog_raft::{Coordinator, Leadership, Role};
+use tidelog_raft::{CommandError, Coordinator, Leadership, Role};
+use tidelog_state::group::{self, KafkaCommand, Outcome};
 use tidelog_state::metadata::{Command, Machine};
 use tidelog_types::{
     CONSUMER_GROUPS_TOPIC, ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId,
@@ -40,6 +41,28 @@ pub(crate) struct LocalCoordinator {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) coordinator: Coordinator,
     pub(crate) leadership: Leadership,
+}
+
+impl LocalCoordinator {
+    /// Proposes a client's command, unless it would give a share group's id to a consumer group.
+    pub(crate) async fn propose(&self, command: &group::Command) -> Result<Outcome, CommandError> {
+        let id = command.group().as_str();
+        if command.creates_group()
+            && self.coordinator.group(id).is_none()
+            && self.cluster.machine().queues().has_share_group(id)
+        {
+            // These are Kafka's codes for a group of another type.
+            let code = match command {
+                group::Command::Kafka { command: KafkaCommand::ClassicJoin { .. }, .. } => {
+                    ErrorCode::InconsistentGroupProtocol
+                }
+                _ => ErrorCode::GroupIdNotFound,
+            };
+            let message = format!("group {id} is a share group, not a consumer group");
+            return Err(CommandError::Refused(group::Rejection { code, message }));
+        }
+        self.coordinator.propose(command).await
+    }
 }
 
 impl Cluster {

@@ -306,7 +306,7 @@ impl Indexer {
 }
 
 /// The end of the records that can be indexed now.
-fn indexable_end(partition: &Partition, scope: Scope) -> Offset {
+pub(super) fn indexable_end(partition: &Partition, scope: Scope) -> Offset {
     let view = partition.watermarks();
     if scope.has_keys {
         partition.last_stable_offset(&view).min(view.readable)

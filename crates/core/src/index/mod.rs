@@ -36,6 +36,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_raft::Partition;
 use tidelog_state::metadata::{Machine, TopicState};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -45,6 +46,7 @@ pub(crate) use self::fjall_map::DiskMaps;
 pub(crate) use self::keys::{IndexKey, KeyRow};
 use self::rows::Position;
 pub(crate) use self::rows::Rows;
+pub(crate) use self::step::ids_in;
 use self::store::Store;
 pub(crate) use self::sweep::Removed;
 use crate::cluster::Cluster;
@@ -120,6 +122,14 @@ pub(crate) async fn read<T: Send + 'static>(
     let read = timeout(LOOKUP_TIMEOUT, store::with(core, move |map| position.read(map, read)));
     let result = read.await.map_err(|_| unavailable("its store does not respond"))??;
     result.ok_or_else(|| unavailable("it is being rebuilt"))
+}
+
+/// The offset up to which [`read`] need not wait for a transaction.
+pub(crate) fn indexable_end(cluster: &Cluster, partition: &Partition) -> Offset {
+    match scope(&cluster.machine(), partition.group().topic) {
+        Some(scope) => indexer::indexable_end(partition, scope),
+        None => partition.watermarks().readable,
+    }
 }
 
 /// Waits a while for the transactions below `end`, because their keys cannot be indexed yet. Retrying

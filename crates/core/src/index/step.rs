@@ -22,11 +22,24 @@ pub(super) struct Selection {
     pub(super) keys: Option<AbortedSet>,
 }
 
+/// An id, with its record's offset and append time.
+pub(crate) type FoundId = (Vec<u8>, Offset, Timestamp);
+
+/// Finds the ids in `batches` from offset `from` on. Also returns the offset at which to continue.
+pub(crate) fn ids_in(
+    batches: Vec<SharedBatch>,
+    from: Offset,
+    now: Timestamp,
+) -> (Vec<FoundId>, Offset) {
+    let selection = Selection { from, ids_since: Timestamp(i64::MIN), now, keys: None };
+    let step = Step::decode(batches, &selection).expect("only keys make a batch an error");
+    (step.ids, step.next)
+}
+
 /// The ids and keys in consecutive records.
 #[derive(Debug, Default)]
 pub(super) struct Step {
-    /// Each id with its record's offset and time.
-    pub(super) ids: Vec<(Vec<u8>, Offset, Timestamp)>,
+    pub(super) ids: Vec<FoundId>,
     pub(super) keys: Vec<(IndexKey, KeyRow)>,
     /// The offset after the last record.
     pub(super) next: Offset,
@@ -68,6 +81,8 @@ impl Step {
         if !is_plain && !selection.keys.as_ref().is_some_and(is_committed) {
             return Ok(());
         }
+        // The window of a record from the future starts when the record is indexed.
+        let appended = batch.append_time().map_or(selection.now, |time| time.min(selection.now));
         for record in batch::records(&batch.into_bytes(), limits::DECOMPRESSED_BYTES_MAX)? {
             let record = record?;
             if self.is_full() {
@@ -77,8 +92,8 @@ impl Step {
                 continue;
             }
             // An id in a transaction suppresses nothing, because the transaction may abort.
-            if is_plain && record.timestamp >= selection.ids_since {
-                self.add_id(&record, selection.now);
+            if is_plain && appended >= selection.ids_since {
+                self.add_id(&record, appended);
             }
             if let Some(key) = record.key.as_ref().filter(|_| selection.keys.is_some()) {
                 self.keys.push((IndexKey::of(key), KeyRow::of(&record)));
@@ -87,12 +102,11 @@ impl Step {
         Ok(())
     }
 
-    fn add_id(&mut self, record: &Record, now: Timestamp) {
+    fn add_id(&mut self, record: &Record, appended: Timestamp) {
         let header = record.headers.iter().rfind(|it| it.name.as_str() == queue::ID);
         let id = header.and_then(|it| it.value.as_deref()).unwrap_or_default();
         if (1..=limits::RECORD_ID_BYTES_MAX).contains(&id.len()) {
-            // The window of a record from the future starts when the record is indexed.
-            self.ids.push((id.to_vec(), record.offset, record.timestamp.min(now)));
+            self.ids.push((id.to_vec(), record.offset, appended));
         }
     }
 }

@@ -306,6 +306,12 @@ pub const SCHEMA_DEPENDENCY_BYTES_MAX: usize = 2 << 20;
 /// The most bytes of schema text that a broker keeps parsed.
 pub const PARSED_SCHEMA_BYTES_MAX: usize = 8 << 20;
 
+/// The most values in the JSON of an SQS request. Each takes far more memory once it is parsed.
+pub const SQS_VALUES_MAX: usize = 10_000;
+
+/// The largest SQS request that sends no message, or whose client may write to no topic.
+pub const SQS_CONTROL_BYTES_MAX: usize = 256 << 10;
+
 /// The largest AMQP message body, in bytes.
 pub const AMQP_BODY_BYTES_MAX: usize = 4 << 20;
 

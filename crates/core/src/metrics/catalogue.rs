@@ -63,15 +63,20 @@ families! {
         FETCHED_BYTES: Gauge "tidelog_fetched_bytes" [], "Bytes read for consumers but not sent yet. Limited by limits.fetch_bytes.";
     }
     "Queues" {
-        QUEUE_READY: Gauge "tidelog_queue_ready_records" ["queue_namespace", "queue", "partition"], "Records that wait for a worker. The partition's leader reports this and the next four metrics.";
+        QUEUE_READY: Gauge "tidelog_queue_ready_records" ["queue_namespace", "queue", "partition"], "Records that wait for a worker. It is an upper bound, which counts offsets for the records that the queue has not read. The partition's leader reports this and the other metrics with these labels.";
         QUEUE_LEASED: Gauge "tidelog_queue_leased_records" ["queue_namespace", "queue", "partition"], "Records that a worker has.";
         QUEUE_DELAYED: Gauge "tidelog_queue_delayed_records" ["queue_namespace", "queue", "partition"], "Records that wait for their due time or a retry.";
         QUEUE_DYING: Gauge "tidelog_queue_dying_records" ["queue_namespace", "queue", "partition"], "Records whose dead letter is not written yet.";
-        QUEUE_OLDEST_SECONDS: Gauge "tidelog_queue_oldest_record_seconds" ["queue_namespace", "queue", "partition"], "Age of the oldest unfinished record, by its timestamp. 0 if there is none.";
+        QUEUE_SET_ASIDE: Gauge "tidelog_queue_set_aside_records" ["queue_namespace", "queue", "partition"], "Dying records that can be neither delivered nor dead-lettered.";
+        QUEUE_MISPLACED: Gauge "tidelog_queue_misplaced_records" ["queue_namespace", "queue", "partition"], "Records of an ordered queue whose key belonged in another partition, since the queue was created.";
+        QUEUE_LIFETIME_DROPS: Gauge "tidelog_queue_lifetime_drops" ["queue_namespace", "queue", "partition", "reason"], "Records that were given up without an ack or a dead letter, since the queue was created. A reason appears with its first drop.";
+        QUEUE_OLDEST_SECONDS: Gauge "tidelog_queue_oldest_record_seconds" ["queue_namespace", "queue", "partition"], "Time since the first unfinished record entered the queue. 0 if there is none.";
         QUEUE_DELIVERED: Counter "tidelog_queue_delivered_records_total" [], "Records that this broker has leased to workers, including redeliveries.";
         QUEUE_ACKED: Counter "tidelog_queue_acked_records_total" [], "Records that workers have acked on this broker's partitions.";
         QUEUE_DEAD_LETTERED: Counter "tidelog_queue_dead_lettered_records_total" [], "Dead letters that this broker has written.";
-        QUEUE_TRIMMED: Counter "tidelog_queue_trimmed_records_total" [], "Unfinished records that retention or a trim has deleted.";
+        QUEUE_TRIMMED: Counter "tidelog_queue_trimmed_records_total" [], "Unfinished records that retention, a trim or compaction has deleted.";
+        QUEUE_DROPPED: Counter "tidelog_queue_dropped_records_total" ["reason"], "Records that queues have given up on this broker's partitions, without an ack or a dead letter.";
+        QUEUE_UNROUTABLE: Counter "tidelog_queue_unroutable_messages_total" [], "AMQP messages that this broker could route to no queue.";
         QUEUE_CONSUMERS: Gauge "tidelog_queue_consumers" [], "AMQP consumers and Work streams that are connected to this broker.";
     }
     "Kafka listener" {

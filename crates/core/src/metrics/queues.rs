@@ -1,6 +1,7 @@
 //! The queues of the partitions that this broker leads, and its queue clients.
 
 use tidelog_proto::v1::QueuePartition;
+use tidelog_types::queue::DropReason;
 
 use super::catalogue as m;
 use super::page::Page;
@@ -15,19 +16,25 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.one(&m::QUEUE_DELIVERED, queues.delivered.value());
     page.one(&m::QUEUE_ACKED, queues.acked.value());
     page.one(&m::QUEUE_DEAD_LETTERED, queues.dead_lettered.value());
-    page.one(&m::QUEUE_TRIMMED, queues.trimmed.value());
+    let dropped = |reason: DropReason| queues.dropped(reason).value();
+    page.one(&m::QUEUE_TRIMMED, dropped(DropReason::Deleted) + dropped(DropReason::Compacted));
+    let by_reason = DropReason::ALL.iter().map(|reason| ([reason.name()], dropped(*reason)));
+    page.many(&m::QUEUE_DROPPED, by_reason);
+    page.one(&m::QUEUE_UNROUTABLE, queues.unroutable.value());
 
     let rows = queues.progress.all().into_iter().take(limits::METRICS_REPLICAS_MAX);
     let rows: Vec<_> =
-        rows.map(|(queue, partition, it)| (queue, partition.to_string(), it)).collect();
+        rows.map(|row| (row.queue, row.partition.to_string(), row.progress)).collect();
     let now = core.now().0;
     let age =
         |it: &QueuePartition| it.oldest_time_ms.map_or(0, |time| now.saturating_sub(time).max(0));
-    let gauges: [(_, Value<'_>); 5] = [
+    let gauges: [(_, Value<'_>); 7] = [
         (&m::QUEUE_READY, &|it| it.ready as f64),
         (&m::QUEUE_LEASED, &|it| it.leased as f64),
         (&m::QUEUE_DELAYED, &|it| it.delayed as f64),
         (&m::QUEUE_DYING, &|it| it.dying as f64),
+        (&m::QUEUE_SET_ASIDE, &|it| it.set_aside_count as f64),
+        (&m::QUEUE_MISPLACED, &|it| it.misplaced as f64),
         (&m::QUEUE_OLDEST_SECONDS, &|it| age(it) as f64 / 1_000.0),
     ];
     for (family, value) in gauges {
@@ -36,4 +43,10 @@ pub(super) fn show(page: &mut Page, core: &Core) {
         });
         page.many(family, samples);
     }
+    let drops = rows.iter().flat_map(|(queue, partition, progress)| {
+        progress.drops.iter().map(move |drops| {
+            ([&*queue.name.namespace, &*queue.name.name, partition, &drops.reason], drops.records)
+        })
+    });
+    page.many(&m::QUEUE_LIFETIME_DROPS, drops);
 }

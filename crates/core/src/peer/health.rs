@@ -19,6 +19,6 @@ impl HealthPeerService for HealthPeer {
         &self,
         _: Request<ReportAvailabilityRequest>,
     ) -> Result<Response<ReportAvailabilityResponse>, Status> {
-        Ok(Response::new(availability::report(&*self.0.cluster()?).await))
+        Ok(Response::new(availability::report(&self.0, &*self.0.cluster()?).await))
     }
 }

@@ -15,9 +15,11 @@
 //! - A worker gets a record, or the result of a settlement, only after that is committed.
 //! - A dead letter is written only after its record is committed as dying, and the record is
 //!   finished only after the dead letter is acked.
+//! - An accepted record is waiting, leased, acked, dead-lettered, or counted as dropped.
 //! - Every operation between brokers is safe to retry.
 
 mod headers;
+pub(crate) mod health;
 pub(crate) mod leader;
 mod names;
 mod owners;
@@ -31,15 +33,19 @@ pub use tidelog_state::queue::{
     Action, DeadLetterTarget, Overflow, QualifiedName, Queue, QueueId, QueueSettings,
     SettleOutcome, Start,
 };
+use tidelog_types::queue::DropReason;
 use tidelog_types::{ErrorCode, RaftGroupId};
 
-pub use self::headers::{Death, EXCHANGE, ROUTING_KEY, deaths, header, set_header, text_header};
-pub(crate) use self::headers::{number_header, without_dead_letter_headers};
+pub use self::headers::{
+    Death, EXCHANGE, ROUTING_KEY, deaths, header, is_made_up, set_header, text_header,
+};
+pub(crate) use self::headers::{
+    digest, made_up_id, number_header, remove_header, without_dead_letter_headers,
+};
 pub(crate) use self::names::{exchange_resource, group_name, topic_name};
 pub(crate) use self::owners::{OwnerGuard, delete_orphans};
 pub use self::relay::credit::Credit;
 pub use self::relay::holder::{Held, Holder};
-pub(crate) use self::relay::publisher::encode_batch;
 pub use self::relay::receive::ReceiveOptions;
 use crate::Error;
 pub use crate::api::queues::{
@@ -63,8 +69,17 @@ pub(crate) struct QueueRuntime {
     pub(crate) delivered: Counter,
     pub(crate) acked: Counter,
     pub(crate) dead_lettered: Counter,
-    /// Unfinished records that retention or a trim has deleted.
-    pub(crate) trimmed: Counter,
+    /// The dropped records, in the order of [`DropReason::ALL`].
+    dropped: [Counter; DropReason::ALL.len()],
+    /// Published messages that no queue was bound to receive.
+    pub(crate) unroutable: Counter,
+}
+
+impl QueueRuntime {
+    /// The records that the queues on this broker have dropped for `reason`.
+    pub(crate) const fn dropped(&self, reason: DropReason) -> &Counter {
+        &self.dropped[reason as usize]
+    }
 }
 
 /// The error for an operation on a queue that existed when the caller looked it up.

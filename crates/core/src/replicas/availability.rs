@@ -19,6 +19,7 @@ use tracing::debug;
 
 use super::hosted::Replica;
 use crate::cluster::Cluster;
+use crate::{Core, queues};
 
 /// How long another broker may take to report. It is short because health checks must also work
 /// when brokers hang.
@@ -34,19 +35,21 @@ pub(crate) struct Availability {
     /// The live brokers that have not reported, because they are slow or run an earlier release.
     unknown: BTreeSet<BrokerId>,
     waits: BTreeMap<RaftGroupId, TornTailWait>,
+    /// The problems of queues, which their leaders report in the same call.
+    pub(crate) queue_warnings: Vec<String>,
 }
 
 impl Availability {
     /// Collects this broker's report alone.
-    pub(crate) async fn local(cluster: &Cluster) -> Self {
+    pub(crate) async fn local(core: &Core, cluster: &Cluster) -> Self {
         let mut availability = Self { unknown: cluster.live_brokers(), ..Self::default() };
-        availability.add(cluster.me.broker, report(cluster).await);
+        availability.add(cluster.me.broker, report(core, cluster).await);
         availability
     }
 
     /// Collects the reports of all live brokers.
-    pub(crate) async fn survey(cluster: &Cluster) -> Self {
-        let mut availability = Self::local(cluster).await;
+    pub(crate) async fn survey(core: &Core, cluster: &Cluster) -> Self {
+        let mut availability = Self::local(core, cluster).await;
         let ask = async |broker: BrokerId| {
             (broker, cluster.forward(broker, &ReportAvailabilityRequest {}, RESPONSE_TIMEOUT).await)
         };
@@ -63,6 +66,8 @@ impl Availability {
     fn add(&mut self, broker: BrokerId, report: ReportAvailabilityResponse) {
         self.unknown.remove(&broker);
         self.writable.extend(report.writable_groups.iter().filter_map(decode));
+        self.queue_warnings.extend(report.queue_warnings);
+        self.queue_warnings.truncate(queues::health::WARNINGS_MAX);
         let waits = report.waits.into_iter();
         self.waits.extend(waits.filter_map(|wait| Some((decode(&wait.group)?, wait))));
     }
@@ -90,8 +95,9 @@ impl Availability {
 }
 
 /// Reports on this broker's replicas.
-pub(crate) async fn report(cluster: &Cluster) -> ReportAvailabilityResponse {
-    let mut report = ReportAvailabilityResponse::default();
+pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailabilityResponse {
+    let queue_warnings = queues::health::warnings(core);
+    let mut report = ReportAvailabilityResponse { queue_warnings, ..Default::default() };
     if cluster.metadata.is_writable() {
         report.writable_groups.push(encode(RaftGroupId::METADATA));
     }
@@ -151,7 +157,10 @@ mod tests {
         let unknown = [BrokerId(1), BrokerId(2)].into();
         let mut availability = Availability { unknown, ..Availability::default() };
         let writable_groups = vec![encode(group(writable))];
-        availability.add(BrokerId(1), ReportAvailabilityResponse { writable_groups, waits });
+        availability.add(
+            BrokerId(1),
+            ReportAvailabilityResponse { queue_warnings: Vec::new(), writable_groups, waits },
+        );
         availability
     }
 

@@ -8,6 +8,7 @@ use tidelog_raft::{
     Target, Throttle, TransferError,
 };
 use tidelog_state::metadata::ContentRules;
+use tidelog_types::partitioner::KeyPlacement;
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{NodeId, RaftGroupId, Term, TopicName};
 use tokio::sync::watch;
@@ -52,6 +53,10 @@ pub(crate) struct BatchRules {
     pub(crate) is_versioned: bool,
     /// What the topic requires of the contents of its records.
     pub(crate) content: Option<ContentRules>,
+    /// Whether every record must be small enough for a queue to deliver.
+    pub(crate) is_for_queues: bool,
+    /// The keys that the partition accepts, if the topic has `key.hash`.
+    pub(crate) placement: Option<KeyPlacement>,
 }
 
 /// Whether a replica participates in its Raft group.

@@ -19,6 +19,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Bootstrap, Configs, Error as RaftError, PartitionConfig, with_sources};
 use tidelog_state::metadata::{Command, Machine, Partition, TopicState};
+use tidelog_state::queue::Tables;
 use tidelog_types::{LogIndex, NodeId, PartitionId, RaftGroupId, TopicId, TopicName, canary};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
@@ -27,6 +28,7 @@ use super::repair;
 use crate::cluster::log_names;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
 use crate::config::{Config, LimitsConfig};
+use crate::partition::key_placement;
 use crate::replicas::hosted::{BatchRules, Replica, ReplicaState};
 
 /// How many replicas are opened concurrently. Replicas that are created together share disk syncs,
@@ -157,12 +159,19 @@ impl Configs for LatestConfigs {
         partition_config(&self.0.upgrade()?.machine(), group)
     }
 
-    /// Retention spares a deduplication window, so that a new replica can index it. A queue on an
-    /// existing topic has no such effect, because its creator may only be allowed to read.
+    /// Retention spares a deduplication window, so that a new replica can index it. An unprotected
+    /// queue has no such effect, because its creator may only be allowed to read.
     fn age_min(&self, group: RaftGroupId) -> Option<Duration> {
         let machine = self.0.upgrade()?.machine();
-        let owners = machine.queues().on_topic(group.topic).filter(|queue| queue.owns_topic);
-        owners.filter_map(|queue| queue.settings.dedup_window_ms).max().map(Duration::from_millis)
+        let queues = machine.protected_queues(group.topic);
+        queues.filter_map(|queue| queue.settings.dedup_window_ms).max().map(Duration::from_millis)
+    }
+
+    fn awaits_queue(&self, group: RaftGroupId, tables: &Tables) -> bool {
+        let Some(machine) = self.0.upgrade().map(|cluster| cluster.machine()) else { return true };
+        let retains = |id| tables.all().get(&id).is_some_and(|table| table.retains);
+        machine.awaits_first_queue(group.topic)
+            || machine.protected_queues(group.topic).any(|queue| !retains(queue.id))
     }
 }
 
@@ -188,6 +197,9 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
                 timestamp_after_max_ms: timestamps.after_max_ms,
                 is_versioned: topic.configs.is_versioned(),
                 content: topic.configs.content_rules(),
+                is_for_queues: topic.configs.queue_protection() == Some(true),
+                placement: key_placement(topic, group.partition)
+                    .filter(|_| topic.configs.key_hash().is_some()),
             },
             bootstrap: bootstrap(partition, cluster.me),
         });

@@ -195,7 +195,7 @@ impl Authenticator {
         let Some(stored) = tables.token(token.id()).filter(|it| TokenHash(it.hash) == hash) else {
             return Err(Failure::rejected("the API token is wrong or was deleted"));
         };
-        if stored.expires.is_some_and(|at| at <= self.core.env.node.clock.now()) {
+        if stored.expires.is_some_and(|at| at <= self.core.now()) {
             let reason = "the API token has expired".to_owned();
             return Err(Failure::Rejected { reason, user: Some(stored.user.clone()) });
         }

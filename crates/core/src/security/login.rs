@@ -38,6 +38,8 @@ pub(crate) enum Proof {
     Password(ScramVerifier),
     Certificate,
     Jwt,
+    /// The user has left a task to the broker, in an earlier call.
+    Delegation,
 }
 
 impl Proof {
@@ -48,6 +50,7 @@ impl Proof {
             Self::Password(_) => "password",
             Self::Certificate => "certificate",
             Self::Jwt => "oidc",
+            Self::Delegation => "delegation",
         }
     }
 }
@@ -87,11 +90,15 @@ impl Login {
             Proof::Password(verifier) => tables
                 .and_then(|it| it.user(self.user())?.verifier(verifier.mechanism))
                 .is_some_and(|stored| **stored == *verifier),
-            Proof::None | Proof::AdminToken | Proof::Certificate | Proof::Jwt => true,
+            Proof::None
+            | Proof::AdminToken
+            | Proof::Certificate
+            | Proof::Jwt
+            | Proof::Delegation => true,
         };
         let problem = match self.expires {
             _ if !exists => "was deleted or replaced",
-            Some(at) if at <= core.env.node.clock.now() => "has expired",
+            Some(at) if at <= core.now() => "has expired",
             _ => return Ok(()),
         };
         let message = format!("the credential of {} {problem}: authenticate again", self.principal);

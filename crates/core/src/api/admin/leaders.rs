@@ -115,7 +115,7 @@ impl Admin {
                 let address = broker.address(Endpoint::Internal.as_str())?;
                 Some((broker.id, address.host.clone(), address.port))
             });
-            let at = self.session.core.env.node.clock.now();
+            let at = self.session.core.now();
             Ok(QuorumInfo { raft, at, addresses: addresses.collect() })
         })
     }

@@ -94,7 +94,7 @@ impl Admin {
     fn preview(&self, cluster: &Cluster, command: &Command) -> Result<(Outcome, Machine), Error> {
         let machine = cluster.machine();
         machine.admit(command).map_err(rejected)?;
-        machine.preview(command, self.session.core.env.node.clock.now()).map_err(rejected)
+        machine.preview(command, self.session.core.now()).map_err(rejected)
     }
 }
 

@@ -84,25 +84,28 @@ impl Session {
         let partitions = machine.live_partitions().map(|(group, _)| group);
         let all = Offline {
             groups: partitions.chain([RaftGroupId::METADATA]).collect(),
-            awaited: vec![],
+            ..Offline::default()
         };
         // Another broker forwards this call only to learn about rebuilds, and cannot wait long.
         if !self.may_forward() {
-            return all.without_writable(cluster, &Availability::local(cluster).await);
+            return all.without_writable(cluster, &Availability::local(&self.core, cluster).await);
         }
-        let offline = all.without_writable(cluster, &Availability::survey(cluster).await);
+        let offline =
+            all.without_writable(cluster, &Availability::survey(&self.core, cluster).await);
         if offline.groups.is_empty() {
             return offline;
         }
         sleep(RECHECK_DELAY).await;
-        offline.without_writable(cluster, &Availability::survey(cluster).await)
+        offline.without_writable(cluster, &Availability::survey(&self.core, cluster).await)
     }
 }
 
 /// The Raft groups that cannot take a write, and the brokers that some of them wait for.
+#[derive(Default)]
 struct Offline {
     groups: BTreeSet<RaftGroupId>,
     awaited: Vec<AwaitedBroker>,
+    queue_warnings: Vec<String>,
 }
 
 impl Offline {
@@ -113,7 +116,8 @@ impl Offline {
         };
         let leader = |group| leader(group).map(|node| node.broker);
         self.groups.retain(|group| !availability.is_writable(*group, leader(*group)));
-        Self { awaited: availability.awaited_brokers(), ..self }
+        let queue_warnings = availability.queue_warnings.clone();
+        Self { awaited: availability.awaited_brokers(), queue_warnings, ..self }
     }
 }
 
@@ -191,6 +195,7 @@ async fn health_of(cluster: &Cluster, offline: Offline) -> ClusterHealthResponse
         clock_off_broker_ids: off,
         one_way_links: one_way,
         awaited_brokers: offline.awaited,
+        queue_warnings: offline.queue_warnings,
         ..ClusterHealthResponse::default()
     }
 }

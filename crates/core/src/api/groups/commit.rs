@@ -367,7 +367,7 @@ async fn store_offsets(
         let rejected = checked.into_iter().filter_map(Result::err);
         return Ok(rejected.map(Err).collect());
     }
-    let mut done = match led.coordinator.propose(&command(offsets)).await? {
+    let mut done = match led.propose(&command(offsets)).await? {
         Outcome::Committed(results) => {
             let wire = |rejection: tidelog_state::group::Rejection| {
                 Error::new(rejection.code, rejection.message)

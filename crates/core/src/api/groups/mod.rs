@@ -35,7 +35,7 @@ async fn propose(
     group: &GroupName,
     command: &Command,
 ) -> Result<(), Error> {
-    led.coordinator.propose(command).await.map(drop).map_err(|err| command_error(led, group, err))
+    led.propose(command).await.map(drop).map_err(|err| command_error(led, group, err))
 }
 
 /// Converts a failed coordinator command into a protocol error.

@@ -15,8 +15,7 @@ use super::{gate, quoted};
 use crate::api::schemas::validation;
 use crate::api::{at_most, exhausted};
 use crate::auth::Operation;
-use crate::queues::encode_batch;
-use crate::{Error, Session, invalid, limits};
+use crate::{Error, Session, invalid, limits, partition};
 
 pub(in crate::api) async fn append(
     session: &Session,
@@ -63,7 +62,7 @@ async fn append_here(
         exhausted("too many bytes in flight for the broker (limits.in_flight_bytes): retry later")
     })?;
     if let Some(rules) = rules.content {
-        let batch = encode_batch(records(), None, core.now())?;
+        let batch = partition::encode(records(), None, core.now())?;
         validation::check(core, &call.cluster, &replica.topic, rules, &batch, call.deadline)
             .await?;
     }

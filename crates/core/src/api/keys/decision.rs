@@ -12,6 +12,9 @@ use tidelog_types::{ErrorCode, Offset, Timestamp, canary, queue};
 use super::quoted;
 use crate::Error;
 
+/// The header with the number of an append's records. It stands beside the id, if there are several.
+pub(super) const RECORD_COUNT: &str = "tidelog-records";
+
 /// The most bytes that encoding adds to a record, including its version header.
 const RECORD_OVERHEAD: usize = 64;
 
@@ -104,12 +107,16 @@ impl Pending {
 
     fn push(&mut self, request: &KeyAppendRequest, versions: &[u64]) -> Result<(), BatchError> {
         let mut id = Some(request.id.as_bytes()).filter(|id| !id.is_empty());
+        let count = (id.is_some() && versions.len() > 1).then(|| versions.len().to_string());
+        let mut count = count.as_deref();
         for ((record, _), version) in records(request).zip(versions) {
             let version = (*version > 0).then(|| version.to_string());
             let own = record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref()));
-            let mut headers =
-                Vec::from_iter(own.filter(|it| ![VERSION, queue::ID].contains(&it.0)));
+            let mut headers = Vec::from_iter(
+                own.filter(|it| ![VERSION, RECORD_COUNT, queue::ID].contains(&it.0)),
+            );
             headers.extend(version.as_ref().map(|it| (VERSION, Some(it.as_bytes()))));
+            headers.extend(count.take().map(|count| (RECORD_COUNT, Some(count.as_bytes()))));
             headers.extend(id.take().map(|id| (queue::ID, Some(id))));
             let (key, value) = (record.key.as_deref(), record.value.as_deref());
             self.batch.push(&NewRecord { key, value, headers: &headers, timestamp: self.now })?;
@@ -147,7 +154,9 @@ pub(super) fn batch_bytes(request: &KeyAppendRequest) -> usize {
         RECORD_OVERHEAD + length(&record.key) + length(&record.value) + headers.sum::<usize>()
     };
     let id = HEADER_OVERHEAD + queue::ID.len() + request.id.len();
-    HEADER_BYTES + id + records(request).map(record_bytes).sum::<usize>()
+    let count =
+        if request.records.len() > 1 { 2 * HEADER_OVERHEAD + RECORD_COUNT.len() } else { 0 };
+    HEADER_BYTES + id + count + records(request).map(record_bytes).sum::<usize>()
 }
 
 fn conflict(failed: Vec<FailedCondition>) -> Conflict {

@@ -11,20 +11,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tidelog_proto::v1::key_append_response::Result as Outcome;
-use tidelog_proto::v1::{KeyAppendRequest, KeyAppendResponse, KeysAppended};
+use tidelog_proto::v1::{KeyAppendRequest, KeyAppendResponse, KeysAppended, Record};
 use tidelog_types::batch::{Builder, Codec};
 use tidelog_types::key::Token;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term, canary, queue};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::decision::{Accepted, KeyState, Pending, batch_bytes, end_condition, keys};
+use super::decision::{
+    Accepted, KeyState, Pending, RECORD_COUNT, batch_bytes, end_condition, keys,
+};
 use super::view::View;
 use crate::api::position::{fresh_view, serving};
 use crate::api::produce::{Writer, append_as, invalid_batch};
 use crate::cluster::{Cluster, unknown_topic};
 use crate::index::{IndexKey, Rows};
-use crate::queues::header;
+use crate::queues::{header, number_header};
 use crate::tasks::Tasks;
 use crate::{Core, Error, Reservation, Session, invalid, limits};
 
@@ -252,19 +254,36 @@ async fn first_result(
     if found.is_none() && id.is_none_or(|id| *id != request.id) {
         return Ok(None);
     }
+    let first = stored.get(&base).and_then(|first| first.record.as_ref());
+    let count = first.and_then(|first| number_header::<usize>(first, RECORD_COUNT));
     let mut versions = Vec::new();
     for (offset, new) in offsets.iter().zip(&request.records) {
         // Compaction may have removed a record, but only from a topic without versions.
         let old = stored.get(offset);
-        let key = |record: &Option<tidelog_proto::v1::Record>| record.as_ref()?.key.clone();
-        if *offset >= view.end() || old.is_some_and(|old| key(&old.record) != key(&new.record)) {
+        let is_same = |old: &Record, new: &Record| {
+            old.key == new.key && (*offset == base || count.is_some() || follows(first, old, new))
+        };
+        let both = old.and_then(|old| old.record.as_ref()).zip(new.record.as_ref());
+        if *offset >= view.end()
+            || count.is_some_and(|count| count != offsets.len())
+            || both.is_some_and(|(old, new)| !is_same(old, new))
+        {
             return Err(invalid(format!(
-                "the append at offset {base} has the same id, but other keys: use a new id for each append"
+                "the append at offset {base} has the same id, but other keys or another number of \
+                 records: use a new id for each append"
             )));
         }
         versions.push(old.map_or(0, |old| old.version));
     }
     Ok(Some(KeysAppended { duplicate: true, ..appended(view.group(), base, versions) }))
+}
+
+/// Whether `old` belongs to the append that starts with `first`, which does not say how many records
+/// it has. Either it has only one, or a broker of an earlier release wrote it.
+fn follows(first: Option<&Record>, old: &Record, new: &Record) -> bool {
+    header(old, queue::ID).is_none()
+        && first.is_none_or(|first| first.time_ms == old.time_ms)
+        && old.value == new.value
 }
 
 fn appended(group: RaftGroupId, base: Offset, versions: Vec<u64>) -> KeysAppended {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_state::metadata::{KeyConfig, Machine, Topic};
-use tidelog_types::key::partition_of;
 use tidelog_types::{ErrorCode, FeatureLevel, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -12,6 +11,7 @@ use crate::api::admin_deadline;
 use crate::api::records::{RETRY_DELAY, may_retry, remote_leader};
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, rejected, unknown_topic};
+use crate::partition::partition_of;
 use crate::peer::forward::Rpc;
 use crate::{Error, Session, invalid};
 
@@ -106,10 +106,9 @@ impl<'a> Call<'a> {
 
     /// The partition that a request names, or else that of `key`.
     pub(super) fn partition(&self, named: Option<u32>, key: &[u8]) -> Result<RaftGroupId, Error> {
-        let by_key = || partition_of(key, self.delimiter(), self.partitions().len() as u32);
         match named {
             Some(number) => self.cluster.find(self.topic().name.as_str(), number, ""),
-            None => Ok(RaftGroupId::new(self.topic, by_key())),
+            None => Ok(RaftGroupId::new(self.topic, partition_of(self.topic(), key))),
         }
     }
 

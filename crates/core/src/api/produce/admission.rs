@@ -10,10 +10,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tidelog_proto::v1::Error;
 use tidelog_state::metadata::ContentRules;
-use tidelog_types::batch::{self, Batch, BatchError, Codec, Info, Rules};
+use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Rules};
 use tidelog_types::transaction::{ProducerIdentity, TransactionNumber};
 use tidelog_types::{
-    ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, TransactionalId,
+    ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, TransactionalId, canary, queue,
 };
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -98,6 +98,9 @@ impl Reserved {
         }
         let mut rules = rules(session, topic_rules);
         rules.is_transactional = transaction.is_some();
+        if session.is_broker() && BatchView::new(&batch).is_ok_and(|view| view.is_vouched()) {
+            allow_dead_letters(&mut rules);
+        }
         if batch.len() > rules.batch_bytes_max {
             let (bytes, bytes_max) = (batch.len(), rules.batch_bytes_max);
             return Err(invalid_batch(BatchError::TooLarge { bytes, bytes_max }));
@@ -245,8 +248,12 @@ fn rules(session: &Session, topic: BatchRules) -> Rules {
     };
     let mut rules = Rules::new(batch_bytes_max, decompressed_bytes_max);
     rules.needs_keys = needs_keys;
+    rules.placement = topic.placement.filter(|_| !canary!(MisplacedKeyAccepted));
+    if topic.is_for_queues {
+        rules.record_bytes_max = queue::RECORD_BYTES_MAX - queue::DEAD_LETTER_HEADER_BYTES;
+    }
     // Most topics have no timestamp rules, so read the clock only when one needs it.
-    let now = || session.core.env.node.clock.now();
+    let now = || session.core.now();
     rules.log_append_time = topic.log_append_time.then(now);
     if let Some(ms) = topic.timestamp_before_max_ms {
         rules.timestamp_min = Timestamp(now().0.saturating_sub(ms));
@@ -255,6 +262,14 @@ fn rules(session: &Session, topic: BatchRules) -> Rules {
         rules.timestamp_max = Timestamp(now().0.saturating_add(ms));
     }
     rules
+}
+
+/// Makes room for the headers of a dead letter, in a batch that a broker has built for a queue.
+fn allow_dead_letters(rules: &mut Rules) {
+    let added = queue::DEAD_LETTER_HEADER_BYTES;
+    rules.may_be_vouched = true;
+    rules.batch_bytes_max = (rules.batch_bytes_max + added).min(limits::BATCH_BYTES_MAX);
+    rules.record_bytes_max = rules.record_bytes_max.saturating_add(added);
 }
 
 /// Rejects gzip and snappy batches until the cluster's feature level allows them. Older brokers

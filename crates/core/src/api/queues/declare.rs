@@ -1,9 +1,9 @@
 //! Creates queues, and changes their settings.
 
-use tidelog_state::metadata::{NewQueueTopic, QueueChange};
-use tidelog_state::queue::NAME_BYTES_MAX;
+use tidelog_state::metadata::{Machine, NewQueueTopic, QueueChange};
+use tidelog_state::queue::{Delegator, NAME_BYTES_MAX};
 use tidelog_types::user::QuotaKey;
-use tidelog_types::{ErrorCode, GroupName, TopicId};
+use tidelog_types::{ErrorCode, FeatureLevel, GroupName, TopicId};
 use tokio::time::Instant;
 
 use super::{Access, QueueHandle, Queues, Response};
@@ -16,7 +16,7 @@ use crate::queues::{
 use crate::security::audit::changes::Change;
 use crate::{Error, invalid, limits};
 
-/// The configs of a topic that is created for a queue. Retention deletes only finished records.
+/// The configs of a topic that is created for a queue. The metadata adds `queue.protection`.
 const TOPIC_CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),
     ("max.message.bytes", "4227072"),
@@ -36,13 +36,18 @@ pub struct NewQueue {
     pub partitions: Option<u32>,
     /// For a new topic. The default is the cluster's.
     pub replication_factor: Option<u32>,
-    /// Where the queue starts in an existing topic. By default, it starts empty.
+    /// Where the queue starts in an existing topic. By default, it starts empty, unless it is the
+    /// first queue of a topic with `queue.protection`.
     pub start: Start,
     /// Whether only this connection may use the queue, which then ends with it.
     pub is_exclusive: bool,
     /// The settings.
     pub settings: QueueSettings,
     pub(super) group: GroupName,
+    /// Whether the user has chosen `start`, even if it is the default.
+    pub(super) is_start_chosen: bool,
+    /// Whether a backup says that the topic was created for the queue.
+    pub(super) owned_its_topic: bool,
 }
 
 impl NewQueue {
@@ -59,6 +64,8 @@ impl NewQueue {
             is_exclusive: false,
             settings,
             group,
+            is_start_chosen: false,
+            owned_its_topic: false,
         }
     }
 }
@@ -113,6 +120,7 @@ impl Queues {
             return Ok(());
         }
         self.check_settings(&new.name, &new.topic, &new.settings)?;
+        self.check_name_is_free(&machine, new)?;
         let (topic, new_topic) = match machine.topic_by_name(&new.topic) {
             Some(_) => {
                 self.authorize(Access::Work, &new.topic, new.group.as_str(), false)?;
@@ -130,6 +138,10 @@ impl Queues {
         let mut queue = Queue::new(new.name.clone(), topic, new.group.clone());
         (queue.start, queue.settings) = (new.start, new.settings.clone());
         queue.owner = self.connection.as_ref().filter(|_| new.is_exclusive).map(|it| it.owner);
+        queue.delegator = self.delegator(&machine, &new.settings);
+        if new_topic.is_none() && machine.feature_level() >= FeatureLevel::PROTECTION {
+            self.adopt_topic(&machine, new, &mut queue);
+        }
         let audit = Change::new("CreateQueue", "Queue", &new.name, format!("topic={}", new.topic));
         let is_adopted = new_topic.is_none();
         self.change(QueueChange::Create(Box::new(queue), new_topic), audit).await?;
@@ -138,6 +150,38 @@ impl Queues {
             QueueHandle::new(self, queue)?.inspect(false).await?;
         }
         Ok(())
+    }
+
+    /// Clients of AMQP and SQS address a topic by its queue's name. A queue of that name on another
+    /// topic would get their messages.
+    fn check_name_is_free(&self, machine: &Machine, new: &NewQueue) -> Result<(), Error> {
+        let namesake = topic_name(&new.name);
+        if namesake == new.topic || machine.topic_by_name(&namesake).is_none() {
+            return Ok(());
+        }
+        self.session.authorize(Operation::Read, Resource::Topic(&namesake))
+    }
+
+    /// Decides what a queue gets from a topic that exists already.
+    fn adopt_topic(&self, machine: &Machine, new: &NewQueue, queue: &mut Queue) {
+        let may = |operation| self.session.is_allowed(operation, Resource::Topic(&new.topic));
+        let configs = machine.topic(queue.topic).map(|topic| &topic.configs);
+        queue.is_guest = configs.and_then(|configs| configs.queue_protection()) == Some(true)
+            && new.topic != topic_name(&new.name)
+            && !may(Operation::AlterConfigs);
+        queue.owns_topic =
+            new.owned_its_topic && may(Operation::Delete) && may(Operation::AlterConfigs);
+        let has_default_start = new.start == Start::Latest && !new.is_start_chosen;
+        if has_default_start && machine.awaits_first_queue(queue.topic) {
+            queue.start = Start::Earliest;
+        }
+    }
+
+    /// The user on whose behalf a queue with these settings writes its dead letters.
+    fn delegator(&self, machine: &Machine, settings: &QueueSettings) -> Option<Delegator> {
+        let is_needed = settings.dead_letter != DeadLetterTarget::Discard
+            && machine.feature_level() >= FeatureLevel::PROTECTION;
+        is_needed.then(|| self.session.as_delegator())?
     }
 
     async fn new_topic(
@@ -152,6 +196,10 @@ impl Queues {
         (topic.name, topic.partitions) = (new.topic.clone(), new.partitions);
         topic.replication_factor = new.replication_factor;
         topic.configs = TOPIC_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let spreads_keys = new.settings.ordered && new.partitions > Some(1);
+        if spreads_keys && cluster.machine().feature_level() >= FeatureLevel::PROTECTION {
+            topic.configs.extend([("key.hash".to_owned(), "murmur2".to_owned())]);
+        }
         (topic.rotation, topic.unreachable) =
             ((session.core.env.node.entropy)() as u32, cluster.dead_brokers());
         // Keep an invalid topic out of the metadata log.
@@ -206,12 +254,20 @@ impl QueueHandle {
             self.authorize(Access::Configure)?;
             let queue = self.queue();
             let mut checked = settings.clone();
-            if checked.dead_letter == queue.settings.dead_letter {
+            let keeps_target = settings.dead_letter == queue.settings.dead_letter;
+            if keeps_target {
                 checked.dead_letter = DeadLetterTarget::Discard;
             }
             self.queues.check_settings(&queue.name, self.topic(), &checked)?;
             let audit = Change::new("ConfigureQueue", "Queue", &queue.name, "");
-            self.queues.change(QueueChange::Configure(queue.id, Box::new(settings)), audit).await
+            let machine = self.target.cluster.machine();
+            let change = if keeps_target || machine.feature_level() < FeatureLevel::PROTECTION {
+                QueueChange::Configure(queue.id, Box::new(settings))
+            } else {
+                let delegator = self.queues.delegator(&machine, &settings);
+                QueueChange::Redirect(queue.id, Box::new(settings), delegator)
+            };
+            self.queues.change(change, audit).await
         })
     }
 }

@@ -1,18 +1,20 @@
 //! Manages exchanges and bindings, and publishes through them.
 //!
 //! As in RabbitMQ, publishing needs Write on the exchange alone. A binding needs Read on its source
-//! and Write on its destination.
+//! and Write on its destination. A publisher who is denied Write on a queue's topic never reaches it.
 
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt, try_join_all};
 use tidelog_proto::v1::Record;
-use tidelog_state::metadata::{QueueChange, QueueTables};
+use tidelog_state::metadata::{Hop, QueueChange, QueueTables};
 use tidelog_types::ErrorCode;
 
 use super::declare::check_name;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
+use crate::config::AuthorizationMode;
+use crate::partition::Route;
 use crate::queues::{
     Binding, Destination, Exchange, QualifiedName, Queue, ROUTING_KEY, exchange_resource,
     text_header,
@@ -101,14 +103,18 @@ impl Queues {
         Box::pin(async move {
             let targets = if exchange.name.is_empty() {
                 let name = exchange.sibling(text_header(record, ROUTING_KEY).unwrap_or_default());
-                self.find(&name, Access::Send)?.into_iter().collect()
+                Vec::from_iter(self.find(&name, Access::Send)?.map(|queue| (queue, Route::Direct)))
             } else {
                 self.routed(exchange, record).await?
             };
+            // A refused message reaches no queue at all.
+            let permits = targets.iter().map(|(target, route)| target.permit(*route));
+            let permits = permits.collect::<Result<Vec<_>, _>>()?;
             let mut sends = Vec::new();
-            for target in targets {
+            for ((target, _), permit) in targets.iter().zip(permits) {
+                let sent = target.enqueue(Ok(permit), target.accept(record.clone())).await;
                 // A queue may be deleted at any time. Its copy is then gone with it.
-                sends.push(target.send_unchecked(record.clone()).await.map(|sent| match sent {
+                sends.push(sent.map(|sent| match sent {
                     Err(error) if error.error_code() != Ok(ErrorCode::ResourceNotFound) => {
                         Err(error)
                     }
@@ -117,6 +123,23 @@ impl Queues {
             }
             Ok((!sends.is_empty()).then(|| try_join_all(sends).map(|sent| sent.map(drop)).boxed()))
         })
+    }
+
+    /// Checks what can be checked of a [`Queues::publish`] before its record has arrived.
+    ///
+    /// # Errors
+    /// If the caller may not write to the exchange, or to the queue that the default exchange routes to.
+    pub fn authorize_publish(&self, exchange: &QualifiedName, key: &str) -> Result<(), Error> {
+        match &*exchange.name {
+            _ if self.session.core.authorization() != AuthorizationMode::Enforce => Ok(()),
+            "" => self.find(&exchange.sibling(key), Access::Send).map(drop),
+            _ => self.authorize_exchange(Operation::Write, exchange),
+        }
+    }
+
+    /// Counts a message that [`Queues::publish`] has routed to no queue.
+    pub fn count_unroutable(&self) {
+        self.session.core.queues.unroutable.add(1);
     }
 
     /// Waits until this broker knows all queues and bindings that exist now.
@@ -129,14 +152,18 @@ impl Queues {
         &self,
         name: &QualifiedName,
         record: &Record,
-    ) -> Result<Vec<QueueHandle>, Error> {
+    ) -> Result<Vec<(QueueHandle, Route)>, Error> {
         self.authorize_exchange(Operation::Write, name)?;
         if self.find_exchange(name).await?.ok_or_else(|| no_exchange(name))?.internal {
             let message = format!("cannot publish to the internal exchange {name}");
             return Err(Error::new(ErrorCode::TopicAuthorizationFailed, message));
         }
         let queues = route(self.session.core.cluster()?.machine().queues(), name, record);
-        Ok(queues.iter().filter_map(|queue| QueueHandle::new(self, queue).ok()).collect())
+        let open = |(queue, hop)| {
+            let route = if hop == Hop::Binding { Route::Delegated } else { Route::Direct };
+            Some((QueueHandle::new(self, &queue).ok()?, route))
+        };
+        Ok(queues.into_iter().filter_map(open).collect())
     }
 
     async fn find_exchange(&self, name: &QualifiedName) -> Result<Option<Arc<Exchange>>, Error> {
@@ -192,17 +219,17 @@ impl Queues {
     }
 }
 
-/// The queues that `exchange` routes a record to.
+/// The queues that `exchange` routes a record to, with the last hop to each.
 pub(crate) fn route(
     tables: &QueueTables,
     exchange: &QualifiedName,
     record: &Record,
-) -> Vec<Arc<Queue>> {
+) -> Vec<(Arc<Queue>, Hop)> {
     let headers: Vec<_> =
         record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect();
-    let ids =
-        tables.route(exchange, text_header(record, ROUTING_KEY).unwrap_or_default(), &headers);
-    ids.into_iter().filter_map(|id| tables.get(id).cloned()).collect()
+    let key = text_header(record, ROUTING_KEY).unwrap_or_default();
+    let hops = tables.trace_route(exchange, key, &headers).into_iter();
+    hops.filter_map(|(id, hop)| Some((Arc::clone(tables.get(id)?), hop))).collect()
 }
 
 fn no_exchange(name: &QualifiedName) -> Error {

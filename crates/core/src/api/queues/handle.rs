@@ -11,23 +11,21 @@ use tidelog_proto::v1::{
 };
 use tidelog_types::queue::{DELAY_MAX, LEASE_MAX, RECORDS_PER_CALL_MAX};
 use tidelog_types::user::QuotaKey;
-use tidelog_types::{ErrorCode, TopicName};
+use tidelog_types::{ErrorCode, FeatureLevel, TopicName};
 use tokio::time::Instant;
 use tracing::info;
 
 use super::{Access, Queues, Response};
 use crate::api::calls::Class;
 use crate::api::{at_most, invalid};
+use crate::config::AuthorizationMode;
+use crate::partition::{Permit, Route};
 use crate::queues::relay::publisher::publish;
 use crate::queues::relay::receive::receive;
-use crate::queues::relay::{Target, settle};
+use crate::queues::relay::{Target, incoming, settle};
 use crate::queues::{Action, Queue, ReceiveOptions, SettleOutcome};
 use crate::security::audit::changes::Change;
 use crate::{Error, limits};
-
-/// The bytes that a record leaves free in its topic's `max.message.bytes`, for the headers that it
-/// gets as a dead letter.
-const DEAD_LETTER_HEADER_BYTES: usize = 16 << 10;
 
 /// Resolves to the partition and the offset of a record, once it is on disk at a quorum.
 pub type PendingSend = BoxFuture<'static, Result<(u32, i64), Error>>;
@@ -77,10 +75,30 @@ impl QueueHandle {
     /// the partition has too many records queued.
     #[inline(never)]
     pub fn send(&self, record: Record) -> BoxFuture<'_, PendingSend> {
-        match self.authorize(Access::Send) {
-            Ok(()) => self.send_unchecked(record).boxed(),
-            Err(error) => ready(ready(Err(error)).boxed()).boxed(),
+        self.enqueue(self.permit(Route::Direct), self.accept(record)).boxed()
+    }
+
+    /// Why the topic can delete unfinished records of the queue, if it can.
+    #[must_use]
+    pub fn unprotected_reason(&self) -> Option<&'static str> {
+        let (machine, queue) = (self.target.cluster.machine(), self.queue());
+        if machine.topic_config(queue.topic).is_some_and(|config| config.compaction.is_some()) {
+            Some("its topic is compacted")
+        } else if machine.protects(queue) {
+            None
+        } else if queue.is_guest {
+            Some("its creator could not alter the topic's configs: set queue.protection=true again")
+        } else {
+            Some("its topic does not have queue.protection=true")
         }
+    }
+
+    /// Whether a claim about a record's sender counts only with the header `tidelog-verified-user`.
+    /// Without ACLs, any client may use any name. Below the feature level, no record has the header.
+    #[must_use]
+    pub fn verifies_senders(&self) -> bool {
+        self.target.core.authorization() != AuthorizationMode::Off
+            && self.target.cluster.machine().feature_level() >= FeatureLevel::PROTECTION
     }
 
     /// Leases records, all from one partition. The result is empty if the wait has ended.
@@ -142,11 +160,7 @@ impl QueueHandle {
     pub fn purge(&self) -> Response<'_, u64> {
         Box::pin(async move {
             self.authorize(Access::Work)?;
-            // The end is fixed first, so that a retry spares the records that were sent since.
-            let purge = |target: Target| async move {
-                let (_, end) = target.inspect(InspectOperation::default()).await?;
-                Ok::<u64, Error>(target.call(Operation::Purge(end)).await?.results.iter().sum())
-            };
+            let purge = |target: Target| async move { target.purge().await };
             let change = Change::new("PurgeQueue", "Queue", &self.queue().name, "");
             let purged = try_join_all(self.targets().into_iter().map(purge));
             let purged: u64 = self.queues.session.audited([change], purged).await?.iter().sum();
@@ -203,33 +217,42 @@ impl QueueHandle {
 
     pub(super) async fn inspect(&self, touch: bool) -> Result<Vec<QueuePartition>, Error> {
         let request = InspectOperation { touch, ..InspectOperation::default() };
-        let inspect = |target: Target| async move { Ok(target.inspect(request).await?.0) };
+        let inspect = |target: Target| async move { target.inspect(request).await };
         try_join_all(self.targets().into_iter().map(inspect)).await
     }
 
-    pub(super) async fn send_unchecked(&self, record: Record) -> PendingSend {
+    /// Authorizes the caller to write to the queue's topic.
+    pub(super) fn permit(&self, route: Route) -> Result<Permit<'_>, Error> {
+        Permit::obtain(&self.queues.session, self.topic(), route)
+    }
+
+    /// Checks the size and the headers of a record from the caller.
+    pub(super) fn accept(&self, record: Record) -> Result<Record, Error> {
+        incoming::check_size(&self.target.cluster.machine(), self.queue(), &record)?;
+        self.accept_headers(record)
+    }
+
+    /// Like [`QueueHandle::accept`], for a record whose size another queue has accepted.
+    pub(super) fn accept_headers(&self, mut record: Record) -> Result<Record, Error> {
+        let machine = self.target.cluster.machine();
+        incoming::accept_headers(&self.queues.session, &machine, &mut record).map(|()| record)
+    }
+
+    /// Queues an accepted record. The result reports the first error, whichever step it is from.
+    pub(super) async fn enqueue(
+        &self,
+        permit: Result<Permit<'_>, Error>,
+        record: Result<Record, Error>,
+    ) -> PendingSend {
         let (session, Target { core, cluster, queue, .. }) = (&self.queues.session, &self.target);
-        let allowed = cluster
-            .machine()
-            .topic_config(queue.topic)
-            .map_or(usize::MAX, |it| it.batch_bytes_max as usize);
-        let (bytes, max) = (
-            record.encoded_len(),
-            allowed.saturating_sub(DEAD_LETTER_HEADER_BYTES).max(allowed / 2),
-        );
-        if bytes > max {
-            let message = format!(
-                "the record has {bytes} bytes, but queue {} allows at most {max}",
-                queue.name
-            );
-            return ready(Err(Error::new(ErrorCode::MessageTooLarge, message))).boxed();
-        }
-        let deadline = Instant::now() + limits::QUEUE_TIMEOUT;
-        if let Err(error) = session.wait_for_quota(QuotaKey::ProduceRate, deadline).await {
-            return ready(Err(error)).boxed();
-        }
-        session.charge(QuotaKey::ProduceRate, bytes);
-        publish(core, cluster, queue, record).await
+        let queued = async {
+            let (permit, record) = (permit?, record?);
+            let deadline = Instant::now() + limits::QUEUE_TIMEOUT;
+            session.wait_for_quota(QuotaKey::ProduceRate, deadline).await?;
+            session.charge(QuotaKey::ProduceRate, record.encoded_len());
+            Ok(publish(core, cluster, permit, queue, record).await)
+        };
+        queued.await.unwrap_or_else(|error| ready(Err(error)).boxed())
     }
 
     /// Like [`QueueHandle::receive`], for a caller that is counted elsewhere.

@@ -3,12 +3,14 @@
 //! A queue's permissions are those of its topic and its group. An exchange's are those of the topic
 //! `exchange.NAME`, which need not exist.
 
+pub(super) mod backup;
 mod consumer;
 mod declare;
 mod exchanges;
 mod handle;
 pub(super) mod native;
 mod redrive;
+mod saved;
 pub mod share_groups;
 mod work;
 

@@ -5,15 +5,17 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{self, OffsetBound, SettleAction};
-use tidelog_types::queue::RECORDS_PER_CALL_MAX;
+use tidelog_types::queue::{ID, RECORDS_PER_CALL_MAX};
 use tidelog_types::{ErrorCode, Timestamp, TopicName};
 
 use super::{Access, NewQueue, QueueHandle, Redriven};
 use crate::api::calls::Class;
 use crate::api::{at_most, invalid, size, time};
+use crate::partition::Route;
 use crate::queues::relay::settle::outcome_to_proto;
 use crate::queues::{
-    Action, DeadLetterTarget, QualifiedName, QueueSettings, ReceiveOptions, Start, topic_name,
+    Action, DeadLetterTarget, QualifiedName, QueueSettings, ReceiveOptions, Start, header,
+    made_up_id, set_header, topic_name,
 };
 use crate::{Error, Session, limits};
 
@@ -26,6 +28,8 @@ const BACKOFF_MAX_MS_DEFAULT: u64 = 60_000;
 const DEAD_LETTER_WINDOW_MS: u64 = 10 * 60 * 1_000;
 
 const LIST_QUEUES_MAX: usize = 1_000;
+
+const REQUEST_ID_BYTES_MAX: usize = 64;
 
 pub(in crate::api) async fn create(
     session: &Session,
@@ -40,6 +44,7 @@ pub(in crate::api) async fn create(
     new.partitions = Some(request.partitions).filter(|count| *count > 0);
     new.replication_factor = Some(request.replication_factor).filter(|factor| *factor > 0);
     new.start = start_of(request.start.and_then(|start| start.spec))?;
+    new.is_start_chosen = true;
     let dead_letters = match &new.settings.dead_letter {
         DeadLetterTarget::Queue(name) => Some(dead_letter_queue(name, &new)?),
         _ => None,
@@ -130,11 +135,20 @@ pub(in crate::api) async fn send(
     request: v1::SendRequest,
 ) -> Result<v1::SendResponse, Error> {
     at_most(request.records.len(), RECORDS_PER_CALL_MAX, "records")?;
+    at_most(request.request_id.len(), REQUEST_ID_BYTES_MAX, "bytes of request_id")?;
     let queue = open(session, request.queue, Access::Send).await?;
     let _permit = session.admit(Class::Records)?;
+    let has_window = queue.queue().settings.dedup_window_ms.is_some();
     let mut sends = Vec::new();
-    for record in request.records {
-        sends.push(queue.send(record).await);
+    for (index, record) in request.records.into_iter().enumerate() {
+        let record = queue.accept(record).map(|mut record| {
+            let has_id = header(&record, ID).is_some_and(|id| !id.is_empty());
+            if has_window && !has_id && !request.request_id.is_empty() {
+                set_header(&mut record, ID, made_up_id(&format!("{}/{index}", request.request_id)));
+            }
+            record
+        });
+        sends.push(queue.enqueue(queue.permit(Route::Direct), record).await);
     }
     let results = join_all(sends).await.into_iter().map(|sent| match sent {
         Ok((partition, offset)) => v1::SendResult { partition, offset, error: None },
@@ -200,7 +214,7 @@ pub(super) fn settlements_of(
     settlements.into_iter().map(convert).collect()
 }
 
-fn name_of(name: Option<v1::QueueName>) -> QualifiedName {
+pub(super) fn name_of(name: Option<v1::QueueName>) -> QualifiedName {
     name.map(|it| QualifiedName::new(&it.namespace, &it.name)).unwrap_or_default()
 }
 
@@ -268,6 +282,7 @@ fn summary(handle: &QueueHandle) -> v1::QueueSummary {
         group_id: queue.group.to_string(),
         partitions: handle.partitions(),
         owns_topic: queue.owns_topic,
+        unprotected_reason: Some(handle.unprotected_reason().unwrap_or_default().to_owned()),
         settings: Some(v1::QueueSettings {
             lease_ms: Some(settings.lease_ms),
             delivery_limit: Some(settings.delivery_limit.unwrap_or_default()),

@@ -1,8 +1,9 @@
 //! Moves dead letters back to the queues that they came from.
 //!
-//! If the original record is still in its topic, it is made unfinished again, so that the topic's other
-//! readers see no duplicate. Otherwise a copy is sent. The dead letter is acked last, so an
-//! interrupted redrive can deliver a record twice, but never loses it.
+//! Any producer can write a dead letter's headers, so the queue's leader checks them. If the queue has
+//! dead-lettered the original, and the letter still equals it, the original is made unfinished again.
+//! The topic's other readers then see no duplicate. Otherwise a copy is sent. The dead letter is acked
+//! last, so an interrupted redrive can deliver a record twice, but never loses it.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +17,9 @@ use tracing::info;
 use super::{Access, QueueHandle, Response};
 use crate::Error;
 use crate::limits;
+use crate::partition::Route;
 use crate::queues::{
-    Action, Held, QualifiedName, ReceiveOptions, number_header, text_header,
+    Action, Held, QualifiedName, ReceiveOptions, digest, number_header, text_header,
     without_dead_letter_headers,
 };
 use crate::security::audit::changes::Change;
@@ -66,14 +68,14 @@ impl QueueHandle {
                         break;
                     }
                     let mut by_queue: BTreeMap<_, Vec<_>> = BTreeMap::new();
-                    for QueueDelivery { receipt, record, .. } in deliveries {
+                    for QueueDelivery { receipt, record, enqueue_time_ms, .. } in deliveries {
                         let (held, record) = (
                             holder.hold(receipt.unwrap_or_default(), Vec::new()),
                             record.unwrap_or_default(),
                         );
                         match self
                             .destination(which, &record)
-                            .filter(|_| record.time_ms <= Some(until.0))
+                            .filter(|_| enqueue_time_ms.or(record.time_ms) <= Some(until.0))
                         {
                             Some(queue) => by_queue.entry(queue).or_default().push((record, held)),
                             None => staying.push(held),
@@ -118,9 +120,13 @@ impl QueueHandle {
         let (mut sends, mut copied) = (Vec::new(), Vec::new());
         for (partition, letters) in by_partition {
             let offsets = letters.iter().map(|(offset, ..)| *offset).collect();
+            let digests = letters.iter().map(|(_, letter, _)| digest(letter)).collect();
             let revived = match partition.and_then(|partition| self.partition(partition).ok()) {
                 Some(target) => {
-                    target.call(Operation::Revive(ReviveOperation { offsets })).await?.results
+                    target
+                        .call(Operation::Revive(ReviveOperation { offsets, digests }))
+                        .await?
+                        .results
                 }
                 None => Vec::new(),
             };
@@ -128,7 +134,8 @@ impl QueueHandle {
                 if revived.get(index) == Some(&1) {
                     held.settle(Action::Ack);
                 } else {
-                    sends.push(self.send(without_dead_letter_headers(record)).await);
+                    let copy = self.accept_headers(without_dead_letter_headers(record));
+                    sends.push(self.enqueue(self.permit(Route::Direct), copy).await);
                     copied.push(held);
                 }
             }

@@ -63,7 +63,7 @@ impl Session {
         changes: &[SecurityChange],
     ) -> Result<(), Error> {
         at_most(changes.len(), limits::SECURITY_CHANGES_MAX, "changes")?;
-        tables.changed(changes, self.core.env.node.clock.now()).map(drop).map_err(rejected)
+        tables.changed(changes, self.core.now()).map(drop).map_err(rejected)
     }
 
     /// Makes `changes` atomically. Returns the brokers that did not confirm them.

@@ -29,7 +29,7 @@ impl Session {
             ));
         }
         let node = &self.core.env.node;
-        let (secret, now) = (ApiToken::generate(&*node.entropy), node.clock.now());
+        let (secret, now) = (ApiToken::generate(&*node.entropy), self.core.now());
         let mut token = Token::new(secret.id(), user, secret.hash().0, now);
         token.description = description;
         token.expires = (lifetime_ms > 0).then_some(Timestamp(now.0 + lifetime_ms as i64));

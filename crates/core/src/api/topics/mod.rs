@@ -106,13 +106,13 @@ impl Session {
             unreachable!("the command creates partitions");
         };
         let count = |machine: &Machine| machine.topic(*topic).map_or(0, |it| it.partitions.len());
-        let preview = machine.preview(command, self.core.env.node.clock.now());
+        let preview = machine.preview(command, self.core.now());
         preview.map_or(0, |(_, after)| count(&after).saturating_sub(count(machine)))
     }
 
     /// Applies the command to a copy of the metadata state machine and returns its outcome.
     pub(crate) fn rehearse(&self, machine: &Machine, command: &Command) -> Result<Outcome, Error> {
-        let outcome = machine.dry_run(command, self.core.env.node.clock.now());
+        let outcome = machine.dry_run(command, self.core.now());
         outcome.map_err(rejected)
     }
 

@@ -375,6 +375,22 @@ pub(super) fn rows() -> Vec<Row> {
         row("AMQP bindings in a cluster", BINDINGS_MAX.to_string(), "the channel is closed"),
         row("size of an AMQP message body", size(AMQP_BODY_BYTES_MAX), "the channel is closed"),
         row(
+            "unfinished messages of one AMQP connection",
+            "half of `limits.receive_bytes`".to_owned(),
+            "the connection is closed",
+        ),
+        row(
+            "size of an SQS request that sends no message",
+            size(SQS_CONTROL_BYTES_MAX),
+            "status 413",
+        ),
+        row("JSON values in an SQS request", SQS_VALUES_MAX.to_string(), "`InvalidParameterValue`"),
+        row(
+            "size of a record that a queue delivers, uncompressed",
+            size(tidelog_types::queue::RECORD_BYTES_MAX),
+            "`MESSAGE_TOO_LARGE` on a protected topic, otherwise it is set aside",
+        ),
+        row(
             "leased, delayed and held-back records of one queue in a partition",
             ENTRIES_PER_QUEUE_MAX.to_string(),
             "later records wait",

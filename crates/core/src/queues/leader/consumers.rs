@@ -30,6 +30,8 @@ pub(super) struct Consumers {
     /// Until when the consumers of the previous leader are expected to return.
     returning_until: Option<Instant>,
     used_at: Instant,
+    /// When a client last declared the queue, unless a consumer has left since.
+    declared_at: Option<Instant>,
     /// When to look at the queue again, if it is unused but not deleted yet.
     check_at: Option<Instant>,
     /// When a deletion that is in progress has certainly ended.
@@ -52,6 +54,7 @@ impl Consumers {
             complete_at,
             returning_until: (!is_new_queue).then(|| now + RETURN_TIME),
             used_at: now,
+            declared_at: None,
             check_at: None,
             deleting_until: None,
         }
@@ -63,6 +66,17 @@ impl Consumers {
 
     pub(super) fn touch(&mut self) {
         self.used_at = Instant::now();
+    }
+
+    /// Like [`Consumers::touch`], for a client that may be about to attach.
+    pub(super) fn declare(&mut self) {
+        self.touch();
+        self.declared_at = Some(self.used_at);
+    }
+
+    /// Whether the leader has proposed to delete the queue.
+    pub(super) fn is_deleting(&self) -> bool {
+        self.deleting_until.is_some_and(|time| Instant::now() < time)
     }
 
     pub(super) fn attach(
@@ -132,7 +146,11 @@ impl Consumers {
                 .saturating_sub(self.used_at.elapsed())
                 .min(CHECK_INTERVAL_MAX)
         });
+        // A client that has declared an abandoned queue gets time to consume from it.
+        let expected_until =
+            self.declared_at.filter(|_| is_abandoned).map(|at| at + limits::HELD_LEASE);
         let not_before = self.deleting_until.unwrap_or(self.complete_at);
+        let not_before = not_before.max(expected_until.unwrap_or(not_before));
         self.check_at = left.map(|left| (now + left).max(not_before));
         if self.check_at.is_some_and(|time| time <= now) {
             self.deleting_until = Some(now + limits::ADMIN_TIMEOUT_DEFAULT);
@@ -146,6 +164,7 @@ impl Consumers {
         if self.attached.iter().any(&is_gone) {
             self.attached.retain(|consumer| !is_gone(consumer));
             self.touch();
+            self.declared_at = None;
         }
     }
 }

@@ -1,182 +1,104 @@
-//! Writes the dead letters of dying records, and then finishes those records.
+//! Builds the dead letters of dying records, routes them and writes them.
 //!
 //! A new leader writes the dead letters again. Each has an id that is derived from its record's
 //! death, so a target with a deduplication window stores it once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures_util::future::{FutureExt, ready};
 use tidelog_proto::v1::Record;
+use tidelog_state::metadata::Hop;
 use tidelog_state::queue::{DeathReason, Entry, EntryState};
 use tidelog_types::{ErrorCode, Offset, PartitionId, Timestamp, queue};
-use tokio::time::Instant;
-use tracing::warn;
 
 use super::Context;
-use super::active::ActiveQueue;
+use crate::config::AuthorizationMode;
+use crate::partition::{Permit, Route};
 use crate::queues::headers::HISTORY;
-use crate::queues::relay::publisher::publish;
+use crate::queues::relay::publisher::{Published, publish};
 use crate::queues::{
-    DeadLetterTarget, Death, EXCHANGE, Queue, QueueId, ROUTING_KEY, deaths, number_header,
+    DeadLetterTarget, Death, EXCHANGE, Queue, QueueId, ROUTING_KEY, deaths, deleted, number_header,
     set_header, text_header, topic_name,
 };
 use crate::{Error, invalid};
 
-/// The most records and bytes that are being dead-lettered at once, per queue.
-const LETTERS_MAX: usize = 256;
-const BYTES_MAX: usize = 1 << 20;
-
 /// The most deaths that a record remembers.
 const DEATHS_MAX: usize = 8;
 
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-
-/// The state of a queue's dead-lettering.
-#[derive(Debug, Default)]
-pub(super) struct DeadLetters {
-    is_writing: bool,
-    pub(super) retry_at: Option<Instant>,
-    /// Why the last attempt failed. Empty if it did not.
-    pub(super) error: String,
-    copies: Copies,
-    /// Where the next attempt starts, so that a letter that keeps failing does not block the others.
-    next: Offset,
-}
-
-/// The targets that already have a record's dead letter, while another target refuses it.
-/// A redriven record can die again, so the time of death is part of the key.
-type Copies = BTreeSet<(Offset, Option<Timestamp>, QueueId)>;
-
 /// Dead letters that are ready to be written.
 pub(super) struct Letters {
-    queue: Arc<Queue>,
-    letters: Vec<(Offset, Entry, Record)>,
-    copies: Copies,
+    pub(super) queue: Arc<Queue>,
+    pub(super) letters: Vec<(Letter, Record)>,
+}
+
+/// The dead letter of one record.
+pub(super) struct Letter {
+    pub(super) offset: Offset,
+    pub(super) entry: Entry,
+    /// The targets that have the letter. Another one may have refused it.
+    pub(super) copies: BTreeSet<QueueId>,
 }
 
 /// The result of [`Letters::write`].
 pub(super) struct Written {
     pub(super) queue: QueueId,
-    done: Vec<(Offset, Entry)>,
-    copies: Copies,
-    error: Option<Error>,
-}
-
-impl ActiveQueue {
-    /// Takes the next dying records. Call this only while all changes are committed.
-    pub(super) async fn next_dead_letters(&mut self, cx: &Context) -> Option<Letters> {
-        let state = &mut self.dead_letters;
-        state.retry_at.take_if(|time| *time <= Instant::now());
-        if state.is_writing || state.retry_at.is_some() {
-            return None;
-        }
-        let (mut letters, mut bytes) = (Vec::new(), 0);
-        let later = self.backlog.dying().filter(|offset| *offset >= state.next);
-        let earlier = self.backlog.dying().take_while(|offset| *offset < state.next);
-        for offset in Vec::from_iter(later.chain(earlier).take(LETTERS_MAX)) {
-            state.next = offset.plus(1);
-            match self.records.get(cx, offset).await {
-                Ok(Some(record)) => {
-                    bytes += record.encoded.len();
-                    letters.push((
-                        offset,
-                        self.backlog.table().entries[&offset].clone(),
-                        record.decode(),
-                    ));
-                }
-                Ok(None) => {
-                    self.backlog.finish(offset);
-                    self.resume_at = Some(Instant::now());
-                }
-                Err(_) => state.retry_at = Some(Instant::now() + RETRY_DELAY),
-            }
-            if bytes >= BYTES_MAX || state.retry_at.is_some() {
-                break;
-            }
-        }
-        state.is_writing = !letters.is_empty();
-        if self.backlog.counts().dying == 0 {
-            state.error.clear();
-        }
-        let queue = Arc::clone(self.backlog.queue());
-        state.is_writing.then(|| Letters {
-            queue,
-            letters,
-            copies: std::mem::take(&mut state.copies),
-        })
-    }
-
-    pub(super) fn finish_dead_letters(&mut self, cx: &Context, written: &Written) {
-        for (offset, entry) in &written.done {
-            // A seek or a redrive may have changed the entry meanwhile.
-            if self.backlog.table().entries.get(offset) == Some(entry) {
-                self.backlog.finish(*offset);
-            }
-        }
-        cx.core.queues.dead_lettered.add(written.done.len() as u64);
-        let error = written.error.as_ref().map(|error| error.message.clone()).unwrap_or_default();
-        if !error.is_empty() && self.dead_letters.error.is_empty() {
-            warn!(queue = %self.backlog.queue().name, err = error, "cannot write dead letters, retrying");
-        }
-        let retry_at = written.error.as_ref().map(|_| Instant::now() + RETRY_DELAY);
-        let entries = &self.backlog.table().entries;
-        let died = |offset| entries.get(offset).and_then(death_time);
-        let copies = written
-            .copies
-            .iter()
-            .filter(|(offset, since, _)| died(offset) == *since)
-            .copied()
-            .collect();
-        let next = if written.error.is_some() { self.dead_letters.next } else { Offset::ZERO };
-        self.dead_letters = DeadLetters { is_writing: false, retry_at, error, copies, next };
-    }
+    pub(super) results: Vec<(Letter, Result<(), Error>)>,
 }
 
 impl Letters {
-    pub(super) async fn write(mut self, cx: Context) -> Written {
-        let (mut done, mut error, mut pending) = (Vec::new(), None, Vec::new());
-        for (offset, entry, record) in self.letters {
-            let died = death_time(&entry);
-            let letter = dead_letter(&cx, &self.queue, offset, &entry, record);
-            match targets(&cx, &self.queue, &letter) {
-                Ok(targets) => {
-                    let mut sends = Vec::new();
-                    for target in
-                        targets.iter().filter(|it| !self.copies.contains(&(offset, died, it.id)))
-                    {
-                        sends.push((
-                            target.id,
-                            publish(&cx.core, &cx.cluster, target, letter.clone()).await,
-                        ));
-                    }
-                    pending.push((offset, entry, sends));
+    pub(super) async fn write(self, cx: Context) -> Written {
+        let mut pending = Vec::new();
+        for (letter, record) in self.letters {
+            let record = dead_letter(&cx, &self.queue, letter.offset, &letter.entry, record);
+            let targets = targets(&cx, &self.queue, &record);
+            let mut sends = Vec::new();
+            for (target, route) in targets.iter().flatten() {
+                if !letter.copies.contains(&target.id) {
+                    let sent = send(&cx, &self.queue, (target, *route), record.clone()).await;
+                    sends.push((target.id, sent.unwrap_or_else(|error| ready(Err(error)).boxed())));
                 }
-                Err(missing) => error = Some(missing),
             }
+            pending.push((letter, targets.map(drop), sends));
         }
-        for (offset, entry, sends) in pending {
-            let mut is_done = true;
+        let mut results = Vec::new();
+        for (mut letter, mut result, sends) in pending {
             for (target, send) in sends {
                 match send.await {
-                    Ok(_) => drop(self.copies.insert((offset, death_time(&entry), target))),
-                    Err(failed) => (error, is_done) = (Some(failed), false),
+                    Ok(_) => _ = letter.copies.insert(target),
+                    Err(error) => result = Err(error),
                 }
             }
-            if is_done {
-                done.push((offset, entry));
-            }
+            results.push((letter, result));
         }
-        Written { queue: self.queue.id, done, copies: self.copies, error }
+        Written { queue: self.queue.id, results }
     }
 }
 
-const fn death_time(entry: &Entry) -> Option<Timestamp> {
-    if let EntryState::Dying { since, .. } = &entry.state { Some(*since) } else { None }
+/// Queues a dead letter on behalf of the user who chose the queue's dead-letter target.
+async fn send(
+    cx: &Context,
+    from: &Queue,
+    (target, route): (&Arc<Queue>, Route),
+    letter: Record,
+) -> Result<Published, Error> {
+    let machine = cx.cluster.machine();
+    let topic = machine.topic(target.topic).ok_or_else(deleted)?.name.as_str();
+    let permit = match &from.delegator {
+        Some(delegator) => {
+            if cx.core.authorization() == AuthorizationMode::Enforce {
+                // Without its ACLs, a restarted broker would take every write for denied.
+                cx.core.security_tables()?;
+            }
+            Permit::obtain(&cx.core.delegated_session(delegator), topic, route)?
+        }
+        None => Permit::obtain(&cx.core.own_session(), topic, Route::Delegated)?,
+    };
+    Ok(publish(&cx.core, &cx.cluster, permit, target, letter).await)
 }
 
 /// The queues that get a dead letter. As in RabbitMQ, an exchange may route it to none.
-fn targets(cx: &Context, from: &Queue, letter: &Record) -> Result<Vec<Arc<Queue>>, Error> {
+fn targets(cx: &Context, from: &Queue, letter: &Record) -> Result<Vec<(Arc<Queue>, Route)>, Error> {
     let machine = cx.cluster.machine();
     let missing = |kind: &str, name: &str| {
         let message = format!("the dead-letter {kind} {} does not exist", from.name.sibling(name));
@@ -185,34 +107,37 @@ fn targets(cx: &Context, from: &Queue, letter: &Record) -> Result<Vec<Arc<Queue>
     let tables = machine.queues();
     // The permission to write to a queue was checked by its name, but a queue of that name can later
     // be created on any topic that its creator may read.
-    let check_topic = |queue: &Arc<Queue>| {
-        let topic = machine.topic(queue.topic).map(|it| it.name.as_str());
-        let foreign = || {
-            invalid(format!(
-                "the dead-letter queue {} must be on the topic of the same name",
-                queue.name
-            ))
-        };
-        (topic == Some(&topic_name(&queue.name))).then(|| Arc::clone(queue)).ok_or_else(foreign)
+    let named = |queue: &Arc<Queue>, route| {
+        let topic = machine.topic(queue.topic).map(|topic| topic.name.as_str());
+        if topic == Some(&topic_name(&queue.name)) {
+            return Ok((Arc::clone(queue), route));
+        }
+        let name = &queue.name;
+        Err(invalid(format!("the dead-letter queue {name} must be on the topic of the same name")))
     };
     let mut targets = match &from.settings.dead_letter {
         DeadLetterTarget::Queue(name) => {
             let target = tables.named(&from.name.sibling(name));
-            vec![check_topic(target.ok_or_else(|| missing("queue", name))?)?]
+            vec![named(target.ok_or_else(|| missing("queue", name))?, Route::Delegated)?]
         }
-        DeadLetterTarget::Exchange(name, _) => {
+        DeadLetterTarget::Exchange(name, routing_key) => {
             let exchange = from.name.sibling(name);
-            let routed = crate::api::queues::route(tables, &exchange, letter);
-            match tables.exchange(&exchange) {
-                _ if name.is_empty() => routed.iter().map(check_topic).collect::<Result<_, _>>()?,
-                Some(_) => routed,
-                None => return Err(missing("exchange", name)),
+            if !name.is_empty() && tables.exchange(&exchange).is_none() {
+                return Err(missing("exchange", name));
             }
+            let routed = crate::api::queues::route(tables, &exchange, letter).into_iter();
+            let target = |(queue, hop)| match hop {
+                Hop::Binding => Ok((queue, Route::Delegated)),
+                _ if name.is_empty() && routing_key.is_some() => named(&queue, Route::Delegated),
+                // The record's sender has chosen this queue, and no permission was checked for it.
+                _ => named(&queue, Route::Direct),
+            };
+            routed.map(target).collect::<Result<_, _>>()?
         }
         _ => Vec::new(),
     };
     let history = deaths(letter);
-    targets.retain(|target| !is_cycle(&history, target));
+    targets.retain(|(target, _)| !is_cycle(&history, target));
     Ok(targets)
 }
 
@@ -237,7 +162,9 @@ fn dead_letter(
     let PartitionId(partition) = cx.partition.group().partition;
     let topic = cx.cluster.machine().topic(from.topic).map(|it| it.name.to_string());
     record_death(&mut record, from, *reason, *since);
-    record.headers.retain(|header| ![queue::DELIVER_AT, queue::TTL].contains(&&*header.name));
+    record
+        .headers
+        .retain(|header| ![queue::DELAY, queue::DELIVER_AT, queue::TTL].contains(&&*header.name));
     for (name, value) in [
         (queue::DEAD_LETTER_TOPIC, topic.unwrap_or_default()),
         (queue::DEAD_LETTER_PARTITION, partition.to_string()),

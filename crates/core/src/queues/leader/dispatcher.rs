@@ -10,11 +10,11 @@ use std::future::pending;
 use std::sync::Arc;
 
 use tidelog_raft::Leadership;
-use tidelog_state::metadata::QueueTables;
 use tidelog_state::queue::{
     Backlog, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Table, TableChange,
 };
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{FeatureLevel, LogPosition};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -24,7 +24,7 @@ use super::active::{ActiveQueue, Response};
 use super::dead_letters::Written;
 use super::{Context, Job};
 use crate::Error;
-use crate::queues::{QueueId, deleted, interrupted};
+use crate::queues::{Queue, QueueId, deleted, interrupted};
 
 /// A round takes no more operations once this many entries have changed.
 const CHANGES_PER_ROUND_MAX: usize = 4_096;
@@ -41,7 +41,11 @@ struct Dispatcher {
     unknown: BTreeMap<QueueId, Table>,
     /// The tables of deleted queues, which the next command removes.
     removed: Vec<QueueId>,
-    definitions: Option<Arc<QueueTables>>,
+    /// The last metadata entry that the queues have followed.
+    followed: Option<LogPosition>,
+    /// Whether the cluster's feature level allows histories, and whether the log has one yet.
+    may_have_histories: bool,
+    has_histories: bool,
     /// The responses that wait for the end of the round.
     responses: Vec<Response>,
     dead_letters: JoinSet<Written>,
@@ -66,6 +70,7 @@ async fn serve(cx: Context, jobs: &mut mpsc::Receiver<Job>) -> Result<(), Error>
     cx.partition.linearize().await.map_err(|_| interrupted())?;
     let tables = cx.partition.queue_tables().await.map_err(|_| interrupted())?;
     let (revision, unknown) = (tables.revision(), tables.all().clone());
+    let has_histories = tables.has_histories();
     drop(tables);
     let (mut metadata, mut watermarks) =
         (cx.cluster.machine_changes(), cx.partition.watch_watermarks());
@@ -76,7 +81,9 @@ async fn serve(cx: Context, jobs: &mut mpsc::Receiver<Job>) -> Result<(), Error>
         queues,
         unknown,
         removed,
-        definitions: None,
+        followed: None,
+        may_have_histories: false,
+        has_histories,
         responses,
         dead_letters,
     };
@@ -93,7 +100,7 @@ async fn serve(cx: Context, jobs: &mut mpsc::Receiver<Job>) -> Result<(), Error>
         tokio::select! {
             biased;
             Some(written) = dispatcher.dead_letters.join_next() => {
-                dispatcher.finish_dead_letters(&written.map_err(|_| interrupted())?);
+                dispatcher.finish_dead_letters(written.map_err(|_| interrupted())?);
             }
             job = jobs.recv() => first = Some(job.ok_or_else(interrupted)?),
             is_open = async { watermarks.wait_for(has_news).await.is_ok() } => {
@@ -131,6 +138,9 @@ impl Dispatcher {
             queue.run_round(&self.cx, &mut self.responses).await;
         }
         self.commit().await?;
+        for queue in self.queues.values_mut() {
+            queue.consumers.delete_if_unused(&self.cx, &queue.backlog);
+        }
         for response in std::mem::take(&mut self.responses) {
             if let Some(queue) = self.queues.get_mut(&response.queue) {
                 queue.respond(&self.cx, response);
@@ -157,23 +167,18 @@ impl Dispatcher {
     async fn follow_metadata(&mut self) -> Result<(), Error> {
         let machine = self.cx.cluster.machine();
         let definitions = machine.queues();
-        if self
-            .definitions
-            .replace(Arc::clone(definitions))
-            .is_some_and(|old| Arc::ptr_eq(&old, definitions))
-        {
+        if std::mem::replace(&mut self.followed, machine.applied()) == machine.applied() {
             return Ok(());
         }
-        for queue in definitions.on_topic(self.cx.partition.group().topic).cloned() {
-            if let Some(active) = self.queues.get_mut(&queue.id) {
-                active.set_queue(queue);
-                continue;
+        self.may_have_histories = machine.feature_level() >= FeatureLevel::PROTECTION;
+        for queue in definitions.on_topic(self.cx.partition.group().topic) {
+            if !self.queues.contains_key(&queue.id) {
+                let backlog = self.open(Arc::clone(queue)).await?;
+                self.queues.insert(queue.id, ActiveQueue::new(backlog));
             }
-            let (id, backlog) = match self.unknown.remove(&queue.id) {
-                Some(table) => (queue.id, Backlog::resume(queue, table, self.cx.core.now())),
-                None => (queue.id, self.cx.start(queue).await?),
-            };
-            self.queues.insert(id, ActiveQueue::new(backlog));
+            let active = self.queues.get_mut(&queue.id).expect("the queue was just added");
+            active.set_queue(Arc::clone(queue));
+            active.backlog.set_retains(machine.protects(queue));
         }
         // A queue's id is the index of its creation, so a queue above this index may still exist.
         let applied = machine.applied().unwrap_or_default().index.0;
@@ -188,6 +193,14 @@ impl Dispatcher {
         Ok(())
     }
 
+    /// Continues from a queue's replicated table, or starts the queue if it has none.
+    async fn open(&mut self, queue: Arc<Queue>) -> Result<Backlog, Error> {
+        let Some(table) = self.unknown.remove(&queue.id) else { return self.cx.start(queue).await };
+        let mut backlog = Backlog::resume(queue, table, self.cx.core.now());
+        backlog.doubt_expiries();
+        Ok(backlog)
+    }
+
     /// Divides the partition's free entries among its queues.
     fn set_entry_limits(&mut self) {
         let used = |queue: &ActiveQueue| queue.backlog.table().entries.len();
@@ -200,9 +213,14 @@ impl Dispatcher {
     }
 
     async fn commit(&mut self) -> Result<(), Error> {
-        let updates = self.queues.values_mut().filter_map(|queue| queue.backlog.take_change());
-        let changes: Vec<_> =
-            updates.chain(self.removed.drain(..).map(TableChange::Remove)).collect();
+        let mut changes: Vec<_> = self.removed.drain(..).map(TableChange::Remove).collect();
+        for queue in self.queues.values_mut() {
+            changes.extend(queue.backlog.take_change());
+            if self.may_have_histories {
+                changes.extend(queue.backlog.take_history_change(!self.has_histories));
+            }
+        }
+        self.has_histories |= self.may_have_histories && !self.queues.is_empty();
         if !changes.is_empty() {
             let changed = self.cx.partition.change_queues(self.revision, changes).await;
             self.revision += 1;
@@ -221,13 +239,12 @@ impl Dispatcher {
             if let Some(letters) = queue.next_dead_letters(&self.cx).await {
                 self.dead_letters.spawn(letters.write(self.cx.clone()));
             }
-            queue.consumers.delete_if_unused(&self.cx, &queue.backlog);
-            board.push((Arc::clone(queue.backlog.queue()), queue.progress(&self.cx)));
+            board.push(queue.report(&self.cx));
         }
         self.cx.core.queues.progress.0.locked().insert(self.cx.partition.group(), board);
     }
 
-    fn finish_dead_letters(&mut self, written: &Written) {
+    fn finish_dead_letters(&mut self, written: Written) {
         if let Some(queue) = self.queues.get_mut(&written.queue) {
             queue.finish_dead_letters(&self.cx, written);
         }

@@ -1,22 +1,21 @@
-//! Moves a queue's cursor as far as needed, and hands records to the waiting workers.
+//! Runs a queue's round, and hands records to the waiting workers.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use tidelog_proto::v1::{DispatchResponse, LeaseOperation, LeasedRecord};
-use tidelog_state::queue::{LeaseId, RecordInfo};
+use tidelog_state::queue::LeaseId;
+use tidelog_types::queue::DropReason;
 use tidelog_types::{Offset, Timestamp};
 use tokio::time::Instant;
 use tracing::debug;
 
 use super::active::{ActiveQueue, Body, Response};
-use super::records::{Next, Stored};
+use super::stored::Stored;
+use super::tally::Tally;
 use super::{Context, Reply};
 use crate::Error;
-use crate::queues::{Action, Overflow};
-
-/// The most records and bytes that one round admits or drops, so that settlements don't wait long.
-const RECORDS_PER_ROUND_MAX: usize = 4_096;
-const BYTES_PER_ROUND_MAX: usize = 4 << 20;
+use crate::queues::Action;
 
 /// The delay before the log is read again after a failed read.
 const READ_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -71,16 +70,26 @@ impl ActiveQueue {
     /// Fires the timers, and serves the waiting workers.
     pub(super) async fn run_round(&mut self, cx: &Context, responses: &mut Vec<Response>) {
         let now = cx.core.now();
-        cx.core.queues.trimmed.add(self.backlog.trim(cx.partition.watermarks().progress.log_start));
+        let log_start = cx.partition.watermarks().progress.log_start;
+        if log_start > self.backlog.table().cursor {
+            self.tally = Tally::default();
+        }
+        self.backlog.trim(log_start);
+        self.update_tally(cx, now);
         self.backlog.fire_timers(now);
         self.consumers.expire();
         self.records.release_if_idle();
         self.waiters.retain(|waiter| !waiter.reply.is_closed());
         self.resume_at = None;
         let served = async {
+            self.resolve_doubts(cx, now).await?;
             self.read_ahead(cx, now).await?;
             self.serve_waiters(cx, now, responses).await?;
-            self.limit_length(cx, now).await
+            self.limit_length(cx, now).await?;
+            if std::mem::take(&mut self.is_inspected) {
+                self.count_unread(cx, now).await?;
+            }
+            Ok::<_, Error>(())
         };
         if let Err(err) = served.await {
             debug!(queue = %self.backlog.queue().name, %err, "cannot read a queue's records");
@@ -89,51 +98,12 @@ impl ActiveQueue {
         self.end_waits(cx, responses);
     }
 
-    /// Admits as many records as the workers want. A delayed or expired record is admitted even
-    /// without a worker, so that its timer runs.
-    async fn read_ahead(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
-        let eligible =
-            || self.waiters.iter().filter(|it| self.is_eligible(it)).map(|it| &it.request);
-        let wanted: usize = eligible().map(|it| it.max_records.max(1) as usize).sum();
-        let bytes_wanted: usize = eligible().map(|it| it.max_bytes as usize).sum();
-        let mut bytes = 0;
-        for _ in 0..RECORDS_PER_ROUND_MAX {
-            let Some(head) = self.peek(cx).await?.filter(|_| self.has_room()) else {
-                return Ok(());
-            };
-            let leasable = self.backlog.leasable().len();
-            let is_wanted = leasable < wanted && (leasable == 0 || bytes < bytes_wanted);
-            let has_timer = head.due.is_some_and(|due| due > now)
-                || self.backlog.expiry_of(&head).is_some_and(|expiry| expiry < now);
-            if !is_wanted && !has_timer {
-                return Ok(());
-            }
-            bytes += self.records.cached_bytes(head.offset);
-            self.backlog.admit(&head, now);
-            self.backlog.fire_timers(now);
-            if bytes >= BYTES_PER_ROUND_MAX {
-                break;
-            }
-        }
-        self.resume_at = Some(Instant::now());
-        Ok(())
-    }
-
-    /// Returns the record at the cursor, after moving the cursor past any gap.
-    async fn peek(&mut self, cx: &Context) -> Result<Option<RecordInfo>, Error> {
-        let cursor = self.backlog.table().cursor;
-        if self.head.is_none_or(|head| head.offset < cursor) {
-            self.head = None;
-            match self.records.next(cx, cursor).await? {
-                Next::Record(record) => self.head = Some(record.info),
-                Next::GapUntil(end) => {
-                    self.backlog.skip_to(end);
-                    self.resume_at = Some(Instant::now());
-                }
-                Next::End => {}
-            }
-        }
-        Ok(self.head.inspect(|head| self.backlog.skip_to(head.offset)))
+    /// How many records and bytes the waiting workers want.
+    pub(super) fn demand(&self) -> (usize, usize) {
+        let eligible = self.waiters.iter().filter(|waiter| self.is_eligible(waiter));
+        eligible.fold((0, 0), |(records, bytes), Waiter { request, .. }| {
+            (records + request.max_records.max(1) as usize, bytes + request.max_bytes as usize)
+        })
     }
 
     /// Divides the leasable records evenly among the workers, longest waiting first. Then it tells
@@ -180,22 +150,26 @@ impl ActiveQueue {
             let other = self.backlog.leasable().next().filter(|_| leased.len() < share);
             let Some(offset) = same_key.or(other) else { break };
             let record = match self.records.get(cx, offset).await {
-                Ok(Some(record)) => record,
-                // Compaction has removed the record, which counts as finished.
-                Ok(None) => {
-                    self.backlog.finish(offset);
+                Ok(Some(Stored { content: Ok(record), .. })) => record,
+                Ok(lost) => {
+                    match lost {
+                        Some(_) => self.backlog.set_aside(offset, now),
+                        None => self.backlog.drop_record(offset, DropReason::Compacted),
+                    }
+                    // The worker's next record may not have an entry yet.
+                    self.resume_at = Some(Instant::now());
                     continue;
                 }
                 Err(error) if leased.is_empty() => return Err(error),
                 Err(_) => break,
             };
-            bytes += record.encoded.len();
+            bytes += record.len();
             let is_suspect = self.backlog.is_suspect(offset);
             if !leased.is_empty() && (bytes > request.max_bytes as usize || is_suspect) {
                 break;
             }
             self.backlog.lease(offset, LeaseId::new(request.lease), request.lease_ms, now);
-            leased.push(self.leased(record));
+            leased.push(self.leased(offset, record));
             last = Some(offset);
             if is_suspect {
                 break;
@@ -214,42 +188,22 @@ impl ActiveQueue {
             (DispatchResponse::default(), Action::Renew { lease_ms: request.lease_ms });
         for offset in offsets {
             self.backlog.settle(offset, LeaseId::new(request.lease), &renew, cx.core.now());
-            response.records.extend(self.records.get(cx, offset).await?.map(|it| self.leased(it)));
+            let record = self.records.get(cx, offset).await?.and_then(|record| record.content.ok());
+            response.records.extend(record.map(|record| self.leased(offset, record)));
         }
         Ok(response)
     }
 
-    fn leased(&self, record: Stored) -> LeasedRecord {
-        let entry = &self.backlog.table().entries[&record.info.offset];
+    fn leased(&self, offset: Offset, record: Bytes) -> LeasedRecord {
+        let entry = &self.backlog.table().entries[&offset];
         LeasedRecord {
-            offset: record.info.offset.0,
-            record: record.encoded,
+            offset: offset.0,
+            record,
+            enqueue_time_ms: Some(entry.timestamp.0),
             delivery_count: entry.deliveries,
             failures: entry.failures,
             first_delivery_time_ms: entry.first_delivered.0,
         }
-    }
-
-    /// Dead-letters the oldest ready records of a queue that is too long.
-    async fn limit_length(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
-        let settings = &self.backlog.queue().settings;
-        let Some(max) = settings.length_max.filter(|_| settings.overflow == Overflow::DropHead)
-        else {
-            return Ok(());
-        };
-        for _ in 0..RECORDS_PER_ROUND_MAX {
-            if self.ready(cx) <= max {
-                return Ok(());
-            }
-            if !self.backlog.drop_head(now) {
-                let Some(head) = self.peek(cx).await?.filter(|_| self.has_room()) else {
-                    return Ok(());
-                };
-                self.backlog.admit(&head, now);
-            }
-        }
-        self.resume_at = Some(Instant::now());
-        Ok(())
     }
 
     /// Responds to the workers whose wait has ended without a record.

@@ -3,33 +3,48 @@
 //! | Module | Job |
 //! |---|---|
 //! | `dispatcher` | the task of one partition, which runs rounds and commits them |
-//! | `active` | one queue in that task: its operations and its progress |
-//! | `leasing` | reads ahead, and hands records to the waiting workers |
-//! | `records` | reads and decodes the log |
+//! | `active` | one queue in that task, and its operations |
+//! | `cursor` | reads ahead, and applies TTLs and the length limit |
+//! | `leasing` | hands records to the waiting workers |
+//! | `records` | reads the log, and keeps recent records |
+//! | `stored` | decodes a record, and its headers for queues |
+//! | `tally` | counts the records that the queue has not reached |
+//! | `progress` | reports the counts |
+//! | `position` | starts, seeks, purges, exports and restores a queue |
+//! | `boundary` | finds a position that splits no transaction |
 //! | `consumers` | who is attached, and when an unused queue is deleted |
-//! | `dead_letters` | writes the copies of dying records |
+//! | `dying` | hands dying records to `dead_letters`, sets aside those that fail, and revives them |
+//! | `dead_letters` | builds, routes and writes dead letters |
 //! | `dedup` | appends only the records whose ids are new |
+//! | `unstable_ids` | the ids that the index cannot reach behind an open transaction |
 
 mod active;
+mod boundary;
 mod consumers;
+mod cursor;
 mod dead_letters;
 pub(super) mod dedup;
 mod dispatcher;
+mod dying;
 mod leasing;
+mod position;
+mod progress;
 mod records;
+mod stored;
+mod tally;
+mod unstable_ids;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_proto::v1::{DispatchRequest, DispatchResponse, QueuePartition};
+use tidelog_proto::v1::{DispatchRequest, DispatchResponse};
 use tidelog_raft::Partition;
-use tidelog_types::sync::MutexExt;
 use tidelog_types::{LogIndex, PartitionId, RaftGroupId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+pub(crate) use self::progress::{ProgressBoard, QueueStatus};
 use super::{Queue, QueueId, deleted, interrupted};
 use crate::api::position::serving;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
@@ -55,22 +70,6 @@ struct Context {
     core: Arc<Core>,
     cluster: Arc<Cluster>,
     partition: Partition,
-}
-
-/// The latest progress of the queues in each partition that has a dispatcher, for the metrics.
-#[derive(Debug, Default)]
-pub(crate) struct ProgressBoard(Mutex<BTreeMap<RaftGroupId, Vec<QueueProgress>>>);
-
-type QueueProgress = (Arc<Queue>, QueuePartition);
-
-impl ProgressBoard {
-    pub(crate) fn all(&self) -> Vec<(Arc<Queue>, PartitionId, QueuePartition)> {
-        let board = self.0.locked();
-        let rows = board.iter().flat_map(|(group, queues)| {
-            queues.iter().map(|(queue, it)| (Arc::clone(queue), group.partition, it.clone()))
-        });
-        rows.collect()
-    }
 }
 
 /// Runs an operation on a partition that this broker leads.

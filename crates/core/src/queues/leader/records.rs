@@ -1,23 +1,22 @@
 //! Reads a queue's records from the log, and keeps the last few chunks of them decoded.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use prost::Message;
-use tidelog_proto::v1::{Record, RecordHeader};
 use tidelog_raft::ReadPause;
-use tidelog_state::queue::RecordInfo;
-use tidelog_types::batch::{self, BatchError, BatchKind, SharedBatch};
-use tidelog_types::partitioner::murmur2;
-use tidelog_types::{ErrorCode, Offset, Timestamp, queue};
+use tidelog_state::queue::Backlog;
+use tidelog_types::batch::{BatchKind, SharedBatch};
+use tidelog_types::transaction::AbortedSet;
+use tidelog_types::{ErrorCode, Offset};
 use tokio::time::Instant;
 
 use super::Context;
+use super::stored::{Decoder, Stored};
 use crate::api::position::read_error;
-use crate::queues::number_header;
-use crate::{Error, Reservation, limits};
+use crate::partition::key_placement;
+use crate::{Error, Reservation};
 
 /// How many bytes are read from the log at a time.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -33,6 +32,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Records {
     read_committed: bool,
+    is_ordered: bool,
+    imported_end: Offset,
     /// The most recently used chunk is first.
     chunks: VecDeque<Chunk>,
     used_at: Instant,
@@ -46,15 +47,9 @@ struct Chunk {
     start: Offset,
     end: Offset,
     records: Vec<Stored>,
+    /// The offsets of markers and aborted records.
+    blanks: Vec<Range<Offset>>,
     memory: Reservation,
-}
-
-/// A record of the log.
-#[derive(Clone, Debug)]
-pub(super) struct Stored {
-    pub(super) info: RecordInfo,
-    /// An encoded [`Record`]. It is a copy, so it does not keep its whole batch in memory.
-    pub(super) encoded: Bytes,
 }
 
 /// What follows an offset.
@@ -67,9 +62,12 @@ pub(super) enum Next {
 }
 
 impl Records {
-    pub(super) fn new(read_committed: bool) -> Self {
+    pub(super) fn new(backlog: &Backlog) -> Self {
+        let settings = &backlog.queue().settings;
         Self {
-            read_committed,
+            read_committed: settings.read_committed,
+            is_ordered: settings.ordered,
+            imported_end: backlog.table().history.replay.imported_end,
             chunks: VecDeque::new(),
             used_at: Instant::now(),
             exhausted_at: None,
@@ -113,10 +111,13 @@ impl Records {
         }
     }
 
-    /// The size of the record at `offset`, if it was just read.
-    pub(super) fn cached_bytes(&self, offset: Offset) -> usize {
-        let record = self.chunks.front().and_then(|chunk| chunk.first_from(offset));
-        record.map_or(0, |record| record.encoded.len())
+    /// How many records compaction has removed from a gap that [`Records::next`] has just found.
+    pub(super) fn compacted_in(&self, gap: Range<Offset>) -> u64 {
+        let overlap = |blank: &Range<Offset>| {
+            blank.end.min(gap.end).0.saturating_sub(blank.start.max(gap.start).0)
+        };
+        let blanks = self.chunks.front().into_iter().flat_map(|chunk| &chunk.blanks);
+        gap.end.0.saturating_sub(gap.start.0) - blanks.map(overlap).sum::<u64>()
     }
 
     /// The offset up to which the queue knows what it could deliver.
@@ -157,19 +158,54 @@ impl Records {
         batches.retain(|batch| batch.next_offset() <= stable);
         let Some(end) = batches.last().map(SharedBatch::next_offset) else { return Ok(None) };
         self.exhausted_at = None;
-        if self.read_committed {
-            let aborted =
-                partition.aborted_among(&batches).await.map_err(|err| read_error(&err))?;
-            batches.retain(|it| {
-                it.kind() == BatchKind::Plain
-                    || !aborted.contains(it.producer_id(), it.base_offset())
-            });
-        }
-        batches.retain(|batch| matches!(batch.kind(), BatchKind::Plain | BatchKind::Transactional));
-        let (records, end) = decode(cx, batches, start, end).await?;
+        let mut blanks = Vec::new();
+        let aborted = match self.read_committed {
+            true => partition.aborted_among(&batches).await.map_err(|err| read_error(&err))?,
+            false => AbortedSet::default(),
+        };
+        batches.retain(|batch| {
+            let has_records = match batch.kind() {
+                BatchKind::Plain => true,
+                BatchKind::Transactional => {
+                    !aborted.contains(batch.producer_id(), batch.base_offset())
+                }
+                _ => false,
+            };
+            blanks.extend((!has_records).then(|| batch.base_offset()..batch.next_offset()));
+            has_records
+        });
+        let (records, end) = self.decode(cx, batches, start..end).await?;
         let mut memory = cx.core.fetched.empty();
-        memory.resize(records.iter().map(|it| size_of::<Stored>() + it.encoded.len()).sum());
-        Ok(Some(Chunk { start, end, records, memory }))
+        memory.resize(records.iter().map(Stored::memory_bytes).sum());
+        Ok(Some(Chunk { start, end, records, blanks, memory }))
+    }
+
+    /// Decodes the records in `range`, and returns them with the offset up to which they are
+    /// complete. Decompression runs on a blocking thread, so that it cannot delay heartbeats.
+    async fn decode(
+        &self,
+        cx: &Context,
+        batches: Vec<SharedBatch>,
+        range: Range<Offset>,
+    ) -> Result<(Vec<Stored>, Offset), Error> {
+        let group = cx.partition.group();
+        let machine = cx.cluster.machine();
+        let topic = machine.topic(group.topic).filter(|_| self.is_ordered);
+        let decoder = Decoder {
+            now: cx.core.now(),
+            imported_end: self.imported_end,
+            placement: topic.and_then(|topic| key_placement(topic, group.partition)),
+            bytes_max: CACHE_BYTES_MAX,
+        };
+        if !batches.iter().any(SharedBatch::is_compressed) {
+            return Ok(decoder.decode(batches, range));
+        }
+        let slot = Arc::clone(&cx.core.decompression_slots).acquire_owned().await;
+        let decoded = cx.core.env.blocking(move || {
+            let _slot = slot;
+            decoder.decode(batches, range)
+        });
+        decoded.await.map_err(|err| Error::new(ErrorCode::StorageError, err.to_string()))
     }
 }
 
@@ -177,69 +213,4 @@ impl Chunk {
     fn first_from(&self, offset: Offset) -> Option<&Stored> {
         self.records.get(self.records.partition_point(|record| record.info.offset < offset))
     }
-}
-
-impl Stored {
-    pub(super) fn decode(&self) -> Record {
-        Record::decode(self.encoded.clone()).expect("this broker encoded the record")
-    }
-}
-
-/// Decodes the records from `start` on, and returns them with the offset up to which they are
-/// complete. Decompression runs on a blocking thread, so that it cannot delay heartbeats.
-async fn decode(
-    cx: &Context,
-    batches: Vec<SharedBatch>,
-    start: Offset,
-    end: Offset,
-) -> Result<(Vec<Stored>, Offset), Error> {
-    let is_plain = !batches.iter().any(SharedBatch::is_compressed);
-    let batches: Vec<_> = batches.into_iter().map(SharedBatch::into_bytes).collect();
-    let decoded = if is_plain {
-        decode_now(&batches, start, end)
-    } else {
-        let slot = Arc::clone(&cx.core.decompression_slots).acquire_owned().await;
-        let decoded = cx.core.env.blocking(move || {
-            let _slot = slot;
-            decode_now(&batches, start, end)
-        });
-        decoded.await.map_err(|err| Error::new(ErrorCode::StorageError, err.to_string()))?
-    };
-    decoded.map_err(|err| Error::new(ErrorCode::StorageError, err.to_string()))
-}
-
-fn decode_now(
-    batches: &[Bytes],
-    start: Offset,
-    end: Offset,
-) -> Result<(Vec<Stored>, Offset), BatchError> {
-    let (mut records, mut bytes) = (Vec::new(), 0);
-    for batch in batches {
-        for record in batch::records(batch, limits::DECOMPRESSED_BYTES_MAX)? {
-            let record = record?;
-            if bytes > CACHE_BYTES_MAX {
-                return Ok((records, record.offset));
-            }
-            if record.offset >= start {
-                let stored = store(record);
-                bytes += size_of::<Stored>() + stored.encoded.len();
-                records.push(stored);
-            }
-        }
-    }
-    Ok((records, end))
-}
-
-fn store(record: batch::Record) -> Stored {
-    let header =
-        |it: batch::Header| RecordHeader { name: it.name.as_str().to_owned(), value: it.value };
-    let mut info = RecordInfo::default();
-    (info.offset, info.timestamp) = (record.offset, record.timestamp);
-    info.key = record.key.as_deref().map(murmur2);
-    let headers = record.headers.into_iter().map(header).collect();
-    let record =
-        Record { key: record.key, value: record.value, headers, time_ms: Some(info.timestamp.0) };
-    info.due = number_header(&record, queue::DELIVER_AT).map(Timestamp);
-    info.ttl_ms = number_header(&record, queue::TTL);
-    Stored { info, encoded: record.encode_to_vec().into() }
 }

@@ -1,10 +1,11 @@
 //! Reaches the leaders of a queue's partitions from any broker, and hides their failovers.
 //!
-//! `publisher` writes records, `receive` leases them and `settle` ends the leases. `holder` renews
-//! the leases of a connected client, and `credit` limits how many it has.
+//! `incoming` checks the records of clients, and `publisher` writes them. `receive` leases them and
+//! `settle` ends the leases. `holder` renews the leases of a connected client, and `credit` limits how many it has.
 
 pub(crate) mod credit;
 pub(crate) mod holder;
+pub(crate) mod incoming;
 pub(crate) mod publisher;
 pub(crate) mod receive;
 pub(crate) mod settle;
@@ -17,7 +18,7 @@ use prost::Message;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{DispatchRequest, DispatchResponse, InspectOperation, QueuePartition};
 use tidelog_types::{BrokerId, ErrorCode, PartitionId, RaftGroupId};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Queue, deleted, interrupted, leader};
 use crate::cluster::Cluster;
@@ -27,6 +28,9 @@ use crate::{Core, Error, limits};
 
 /// The timeout of one attempt, apart from the time for which it asks the leader to wait.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a call waits for a queue's deletion before it asks the leader whether that has failed.
+const DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One partition of one queue. Cloning is cheap. The caller has been authorized.
 #[derive(Clone, Debug)]
@@ -75,13 +79,37 @@ impl Target {
         self.retry(deadline, attempt).await
     }
 
-    /// Returns the queue's progress, and the partition's high watermark.
-    pub(crate) async fn inspect(
-        &self,
-        inspect: InspectOperation,
-    ) -> Result<(QueuePartition, u64), Error> {
-        let response = self.call(Operation::Inspect(inspect)).await?;
-        Ok((QueuePartition::decode(response.progress).map_err(malformed)?, response.end))
+    /// Returns the queue's progress.
+    pub(crate) async fn inspect(&self, inspect: InspectOperation) -> Result<QueuePartition, Error> {
+        QueuePartition::decode(self.inspect_raw(inspect).await?.progress).map_err(malformed)
+    }
+
+    /// Finishes the ready and delayed records, and returns their number.
+    pub(crate) async fn purge(&self) -> Result<u64, Error> {
+        // The end is fixed first, so that a retry spares the records that were sent since.
+        let DispatchResponse { boundary, end, .. } =
+            self.inspect_raw(InspectOperation::default()).await?;
+        let purge = boundary.map_or(Operation::Purge(end), Operation::PurgeBefore);
+        Ok(self.call(purge).await?.results.iter().sum())
+    }
+
+    /// If the leader is deleting the queue, waits for that. The caller's next declaration then
+    /// creates a new queue, instead of finding one that is about to vanish.
+    async fn inspect_raw(&self, inspect: InspectOperation) -> Result<DispatchResponse, Error> {
+        let mut metadata = self.cluster.machine_changes();
+        loop {
+            let response = self.call(Operation::Inspect(inspect)).await?;
+            if !response.is_being_deleted {
+                return Ok(response);
+            }
+            let is_gone =
+                metadata.wait_for(|machine| machine.queues().get(self.queue.id).is_none());
+            if timeout(DELETION_CHECK_INTERVAL, is_gone).await.is_ok() {
+                return Err(deleted());
+            } else if inspect.detach != 0 {
+                return Ok(response);
+            }
+        }
     }
 
     /// Repeats `attempt` while it fails with a transient error. Its argument is the leader, or `None`

@@ -10,19 +10,16 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
 use prost::Message;
 use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_proto::v1::produce_response::Result as Produced;
-use tidelog_proto::v1::{AppendUniqueOperation, InspectOperation, ProduceRequest, Record};
-use tidelog_types::batch::{Builder, Codec, NewRecord};
-use tidelog_types::partitioner::partition_for_key;
-use tidelog_types::{ErrorCode, ProducerEpoch, ProducerId, Timestamp, queue};
+use tidelog_proto::v1::{AppendUniqueOperation, InspectOperation, Record};
+use tidelog_types::{ErrorCode, ProducerEpoch, queue};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::{ATTEMPT_TIMEOUT, Target, malformed};
-use crate::api::produce::{append, invalid_batch};
 use crate::cluster::Cluster;
-use crate::queues::{Overflow, Queue, Start, deleted, header, number_header, set_header};
-use crate::{Core, Error, invalid, limits};
+use crate::partition::{self, Permit, Sequence};
+use crate::queues::{Overflow, Queue, Start, deleted, header, made_up_id, set_header};
+use crate::{Core, Error, limits};
 
 /// The size at which a batch is full, unless the topic allows less.
 const BATCH_BYTES_TARGET: usize = 512 << 10;
@@ -36,9 +33,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Resolves to the partition and the offset of a record, once it is on disk at a quorum.
 pub(crate) type Published = BoxFuture<'static, Result<(u32, i64), Error>>;
-
-/// The producer id, epoch and base sequence of a batch.
-type Sequence = (ProducerId, ProducerEpoch, i32);
 
 /// A record that waits to be written.
 #[derive(Debug)]
@@ -60,25 +54,22 @@ struct Publisher {
 pub(crate) async fn publish(
     core: &Arc<Core>,
     cluster: &Arc<Cluster>,
+    permit: Permit<'_>,
     queue: &Arc<Queue>,
     mut record: Record,
 ) -> Published {
-    if let Err(error) = check(&record, core.now()) {
-        return ready(Err(error)).boxed();
-    }
     if queue.settings.dedup_window_ms.is_some()
         && header(&record, queue::ID).is_none_or(Bytes::is_empty)
     {
         // The id makes this broker's own retries safe.
-        set_header(&mut record, queue::ID, core.env.random_uuid().simple().to_string());
+        set_header(
+            &mut record,
+            queue::ID,
+            made_up_id(&core.env.random_uuid().simple().to_string()),
+        );
     }
-    let partitions =
-        cluster.machine().topic(queue.topic).map_or(1, |it| it.partitions.len() as u32);
-    // A repeated id must reach the partition that has the first one.
-    let partition = match record.key.as_ref().or_else(|| header(&record, queue::ID)) {
-        _ if partitions == 1 => 0,
-        Some(key) => partition_for_key(key, partitions),
-        None => ((core.env.node.entropy)() % u64::from(partitions)) as u32,
+    let Some(partition) = choose_partition(core, cluster, permit, queue, &record) else {
+        return ready(Err(deleted())).boxed();
     };
     let target = Target {
         core: Arc::clone(core),
@@ -97,28 +88,23 @@ pub(crate) async fn publish(
     result.map(move |result| Ok((partition, result.map_err(|_| stopping())??))).boxed()
 }
 
-fn check(record: &Record, now: Timestamp) -> Result<(), Error> {
-    let latest = now.0.saturating_add(queue::DELAY_MAX.as_millis() as i64);
-    let is_set = |name| header(record, name).is_some();
-    if is_set(queue::DELIVER_AT)
-        && number_header::<i64>(record, queue::DELIVER_AT).is_none_or(|due| due > latest)
-    {
-        let name = queue::DELIVER_AT;
-        return Err(invalid(format!(
-            "header {name} must be a time in milliseconds, at most 30 days ahead"
-        )));
-    }
-    if is_set(queue::TTL) && number_header::<u64>(record, queue::TTL).is_none() {
-        return Err(invalid(format!("header {} must be a number of milliseconds", queue::TTL)));
-    }
-    if header(record, queue::ID).is_some_and(|id| id.len() > limits::RECORD_ID_BYTES_MAX) {
-        return Err(invalid(format!(
-            "header {} has more than {} bytes",
-            queue::ID,
-            limits::RECORD_ID_BYTES_MAX
-        )));
-    }
-    Ok(())
+/// Returns `None` if the queue's topic was deleted.
+fn choose_partition(
+    core: &Core,
+    cluster: &Cluster,
+    permit: Permit<'_>,
+    queue: &Queue,
+    record: &Record,
+) -> Option<u32> {
+    let machine = cluster.machine();
+    let topic = machine.topic(queue.topic)?;
+    assert_eq!(topic.name.as_str(), permit.topic(), "a write is authorized at its own topic");
+    // A repeated id must reach the partition that has the first one.
+    Some(match record.key.as_ref().or_else(|| header(record, queue::ID)) {
+        _ if topic.partitions.len() == 1 => 0,
+        Some(key) => partition::partition_of(topic, key).0,
+        None => ((core.env.node.entropy)() % topic.partitions.len() as u64) as u32,
+    })
 }
 
 async fn run(target: Target, mut records: mpsc::Receiver<Outgoing>) {
@@ -178,19 +164,25 @@ impl Publisher {
     async fn within_limits(&mut self, waiting: Vec<Outgoing>) -> Vec<Outgoing> {
         let Queue { name, settings, .. } = &*self.target.queue;
         let length_max = settings.length_max.filter(|_| settings.overflow == Overflow::Reject);
-        let is_delayed = |it: &Outgoing| header(&it.record, queue::DELIVER_AT).is_some();
+        let is_delayed = |outgoing: &Outgoing| {
+            [queue::DELAY, queue::DELIVER_AT]
+                .iter()
+                .any(|name| header(&outgoing.record, name).is_some())
+        };
         if self.is_started && length_max.is_none() && !waiting.iter().any(is_delayed) {
             return waiting;
         }
         let mut progress = match self.target.inspect(InspectOperation::default()).await {
-            Ok((progress, _)) => progress,
+            Ok(progress) => progress,
             Err(error) => {
                 fail(waiting, &error.with_maybe_written(false));
                 return Vec::new();
             }
         };
         self.is_started = true;
-        let mut accepted = Vec::new();
+        // An upper bound must not refuse a record.
+        progress.ready = progress.ready_min.unwrap_or(progress.ready);
+        let (mut accepted, mut refused) = (Vec::new(), 0);
         for outgoing in waiting {
             let (count, max, what) = match is_delayed(&outgoing) {
                 true => (&mut progress.delayed, limits::DELAYED_RECORDS_MAX, "delayed"),
@@ -202,7 +194,12 @@ impl Publisher {
             } else {
                 let message = format!("queue {name} is at its limit of {max} {what} records");
                 fail([outgoing], &Error::new(ErrorCode::QueueFull, message));
+                refused += 1;
             }
+        }
+        if refused > 0 {
+            // Only the counter depends on this call.
+            drop(self.target.inspect(InspectOperation { refused, ..Default::default() }).await);
         }
         accepted
     }
@@ -229,9 +226,9 @@ impl Publisher {
     /// Returns one offset per record.
     async fn write(&mut self, batch: &[Outgoing]) -> Result<Vec<i64>, Error> {
         let deadline = batch.last().expect("a batch has records").deadline;
-        let records = batch.iter().map(|outgoing| &outgoing.record);
+        let records = Vec::from_iter(batch.iter().map(|outgoing| &outgoing.record));
         if self.target.queue.settings.dedup_window_ms.is_some() {
-            let records = records.map(|record| record.encode_to_vec().into()).collect();
+            let records = records.iter().map(|record| record.encode_to_vec().into()).collect();
             let operation = Operation::AppendUnique(AppendUniqueOperation { records });
             let offsets = self.target.call_until(operation, deadline).await?.results;
             let offsets: Vec<_> = offsets.into_iter().map(u64::cast_signed).collect();
@@ -248,7 +245,10 @@ impl Publisher {
                 Some(sequence) => sequence,
                 None => self.new_producer().await?,
             };
-            let encoded = encode_batch(records.clone(), Some(sequence), self.target.core.now())?;
+            let Target { core, cluster, queue, .. } = &self.target;
+            let encoded =
+                partition::encode_for_queue(core, cluster, queue.topic, &records, Some(sequence));
+            let encoded = encoded.await?;
             match self.append(encoded, deadline).await {
                 Ok(first) => {
                     self.next = base.checked_add(batch.len() as i32).map(|next| (id, epoch, next));
@@ -267,29 +267,14 @@ impl Publisher {
     }
 
     async fn append(&self, batch: Bytes, deadline: Instant) -> Result<i64, Error> {
-        let (target, group) = (&self.target, self.target.group());
-        let topic =
-            target.cluster.machine().topic(group.topic).ok_or_else(deleted)?.name.to_string();
-        let request = &ProduceRequest {
-            topic,
-            topic_id: group.topic.to_string(),
-            partition: target.partition,
-            batch,
-            timeout_ms: ATTEMPT_TIMEOUT.as_millis() as u32,
-            ..ProduceRequest::default()
+        let target = &self.target;
+        let session = target.core.own_session();
+        let attempt = |leader: Option<_>| {
+            let until = leader.map_or(deadline, |_| Instant::now() + ATTEMPT_TIMEOUT);
+            let to = (target.group(), leader);
+            partition::append(&session, &target.cluster, to, batch.clone(), None, until)
         };
-        let attempt = |leader| async move {
-            let Some(leader) = leader else {
-                let (session, batch) = (target.core.own_session(), request.batch.clone());
-                return append(&session, &target.cluster, group, batch, None, deadline).await;
-            };
-            match target.forward(leader, request, Duration::ZERO).await?.result {
-                Some(Produced::Appended(appended)) => Ok(appended),
-                Some(Produced::Error(error)) => Err(error),
-                None => Err(malformed("no result").with_maybe_written(true)),
-            }
-        };
-        Ok(target.retry(deadline, attempt).await?.base_offset)
+        target.retry(deadline, attempt).await
     }
 }
 
@@ -300,22 +285,4 @@ fn is_forgotten(error: &Error) -> bool {
 
 fn fail(records: impl IntoIterator<Item = Outgoing>, error: &Error) {
     records.into_iter().for_each(|outgoing| drop(outgoing.reply.send(Err(error.clone()))));
-}
-
-pub(crate) fn encode_batch<'a>(
-    records: impl Iterator<Item = &'a Record>,
-    sequence: Option<Sequence>,
-    now: Timestamp,
-) -> Result<Bytes, Error> {
-    let mut builder = Builder::new();
-    for record in records {
-        let headers: Vec<_> =
-            record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect();
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
-        let timestamp = record.time_ms.map_or(now, Timestamp);
-        builder
-            .push(&NewRecord { key, value, headers: &headers, timestamp })
-            .map_err(invalid_batch)?;
-    }
-    builder.finish(Codec::None, sequence).map_err(invalid_batch)
 }

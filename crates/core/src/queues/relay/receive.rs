@@ -132,6 +132,7 @@ async fn lease(
             delivery_count: leased.delivery_count,
             failures: leased.failures,
             first_delivery_time_ms: leased.first_delivery_time_ms,
+            enqueue_time_ms: leased.enqueue_time_ms,
         })
     });
     deliveries.collect()

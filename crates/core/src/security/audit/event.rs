@@ -87,7 +87,7 @@ impl Event {
     }
 
     pub(super) fn to_json(&self, core: &Core, count: u64) -> String {
-        let (time_ms, broker) = (core.env.node.clock.now().0, core.config.broker().0);
+        let (time_ms, broker) = (core.now().0, core.config.broker().0);
         serde_json::to_string(&Stamped { time_ms, broker, event: self, count })
             .expect("an event has only strings and numbers")
     }

@@ -82,7 +82,7 @@ impl<'a> LocalGroup<'a> {
     }
 
     pub(super) async fn propose_native(&self, command: Command) -> Result<Outcome, Error> {
-        self.with_quorum(self.led.coordinator.propose(&command)).await
+        self.with_quorum(self.led.propose(&command)).await
     }
 
     /// Runs `step`, an operation that needs the coordinator's Raft quorum, with a timeout.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_state::metadata::QueueChange;
+use tidelog_state::queue::SHARE_NAMESPACE_PREFIX;
 use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId};
 
 pub use self::configs::CONFIG_DEFAULTS;
@@ -22,11 +23,9 @@ use crate::api::groups::group_name;
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::coordinator::not_coordinator;
-use crate::queues::QualifiedName;
+use crate::queues::{QualifiedName, Start};
 use crate::security::audit::changes::Change;
 use crate::{Error, Session, limits};
-
-const NAMESPACE_PREFIX: &str = "share:";
 
 /// How often members send heartbeats.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
@@ -58,8 +57,9 @@ impl Session {
     pub fn list_share_groups(&self) -> Vec<(String, bool)> {
         let Ok(cluster) = self.core.cluster() else { return Vec::new() };
         let machine = cluster.machine();
-        let queues = machine.queues().from_name(&QualifiedName::new(NAMESPACE_PREFIX, ""));
-        let queues = queues.take_while(|queue| queue.name.namespace.starts_with(NAMESPACE_PREFIX));
+        let queues = machine.queues().from_name(&QualifiedName::new(SHARE_NAMESPACE_PREFIX, ""));
+        let queues =
+            queues.take_while(|queue| queue.name.namespace.starts_with(SHARE_NAMESPACE_PREFIX));
         let names: BTreeSet<_> = queues.map(|queue| &queue.group).collect();
         let visible = names.into_iter().filter(|name| {
             self.may_describe(Resource::Group(name.as_str()))
@@ -73,14 +73,7 @@ impl Session {
     /// Whether a share group has this id.
     #[must_use]
     pub fn is_share_group(&self, id: &str) -> bool {
-        let first = QualifiedName::new(&format!("{NAMESPACE_PREFIX}{id}"), "");
-        let Ok(cluster) = self.core.cluster() else { return false };
-        cluster
-            .machine()
-            .queues()
-            .from_name(&first)
-            .next()
-            .is_some_and(|it| it.name.namespace == first.namespace)
+        self.core.cluster().is_ok_and(|cluster| cluster.machine().queues().has_share_group(id))
     }
 }
 
@@ -173,7 +166,7 @@ impl ShareGroup {
                 return QueueHandle::new(&self.queues, queue);
             }
             self.queues.authorize(Access::Work, topic, self.name.as_str(), false)?;
-            self.cluster.find_fresh(topic, 0, "").await?;
+            let id = self.cluster.find_fresh(topic, 0, "").await?.topic;
             // The group's configs may have been set through another broker.
             self.cluster.refresh().await?;
             let (settings, start) =
@@ -181,7 +174,8 @@ impl ShareGroup {
             let new = NewQueue {
                 topic: topic.to_owned(),
                 group: self.name.clone(),
-                start,
+                start: if self.has_awaited(id, topic) { Start::Earliest } else { start },
+                is_start_chosen: true,
                 ..NewQueue::new(name, settings)
             };
             self.queues.declare(&new).await
@@ -230,6 +224,15 @@ impl ShareGroup {
         })
     }
 
+    /// Whether a member had subscribed to a topic before that was created. All its records are then
+    /// new to the group.
+    fn has_awaited(&self, id: TopicId, topic: &str) -> bool {
+        self.queues.session.core.queues.share_members.of(&self.name).iter().any(|member| {
+            member.topics.iter().any(|subscribed| subscribed == topic)
+                && member.assignment.iter().all(|(assigned, ..)| *assigned != id)
+        })
+    }
+
     fn check_coordinator(&self) -> Result<(), Error> {
         let led = coordinated_here(&self.cluster, &self.name)
             .filter(|_| !self.queues.session.core.is_stopping());
@@ -242,6 +245,6 @@ impl ShareGroup {
     }
 
     fn queue_name(&self, topic: &str) -> QualifiedName {
-        QualifiedName::new(&format!("{NAMESPACE_PREFIX}{}", self.name), topic)
+        QualifiedName::new(&format!("{SHARE_NAMESPACE_PREFIX}{}", self.name), topic)
     }
 }

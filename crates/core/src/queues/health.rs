@@ -1,0 +1,48 @@
+//! What `cluster health` reports about the queues in the partitions that this broker leads.
+
+use std::time::Duration;
+
+use tidelog_types::queue::DropReason;
+
+use super::leader::QueueStatus;
+use crate::Core;
+
+/// The most warnings in a report.
+pub(crate) const WARNINGS_MAX: usize = 20;
+
+/// How long a drop or a misplaced record is reported.
+const RECENT: Duration = Duration::from_secs(15 * 60);
+
+/// One line per problem. Records that were set aside come first, because they need an operator.
+pub(crate) fn warnings(core: &Core) -> Vec<String> {
+    let all = core.queues.progress.all();
+    let lines = all.iter().filter_map(set_aside).chain(all.iter().flat_map(recent));
+    lines.take(WARNINGS_MAX).collect()
+}
+
+fn set_aside(status: &QueueStatus) -> Option<String> {
+    let first = status.progress.set_aside.first()?;
+    let (count, offset, reason) = (status.progress.set_aside_count, first.offset, &first.reason);
+    Some(line(status, &format!("has set aside {count} record(s), first offset {offset}: {reason}")))
+}
+
+fn recent(status: &QueueStatus) -> impl Iterator<Item = String> {
+    // These drops are what a client has asked for.
+    let is_requested =
+        |reason| matches!(reason, DropReason::Purged | DropReason::Skipped | DropReason::Duplicate);
+    let drops = status.dropped_at.iter();
+    let drops = drops.filter(|(reason, time)| !is_requested(**reason) && time.elapsed() < RECENT);
+    let reasons: Vec<_> = drops.map(|(reason, _)| reason.name()).collect();
+    let dropped = (!reasons.is_empty())
+        .then(|| format!("has dropped records in the last 15 minutes: {}", reasons.join(", ")));
+    let misplaced = status.misplaced_at.filter(|time| time.elapsed() < RECENT).map(|_| {
+        "has records whose key belongs in another partition, so their order is not kept: set \
+         key.hash on its topic"
+            .to_owned()
+    });
+    dropped.into_iter().chain(misplaced).map(|problem| line(status, &problem))
+}
+
+fn line(status: &QueueStatus, problem: &str) -> String {
+    format!("partition {} of queue {} {problem}", status.partition, status.queue.name)
+}

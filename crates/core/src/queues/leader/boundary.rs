@@ -1,0 +1,124 @@
+//! Finds the transactions that are open at an offset, so that a queue can start there without
+//! splitting one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tidelog_proto::v1::{BoundaryTransaction, QueueBoundary};
+use tidelog_raft::ReadPause;
+use tidelog_state::queue::Boundary;
+use tidelog_types::batch::BatchKind;
+use tidelog_types::{Offset, ProducerId};
+
+use super::Context;
+use crate::Error;
+use crate::api::position::{read_error, wait_until_readable};
+use crate::queues::{Queue, interrupted};
+
+/// About how much of the log before an offset is searched for open transactions.
+const SEARCH_BYTES_MAX: u64 = 256 << 20;
+
+/// How many bytes are read at a time.
+const READ_BYTES: usize = 1 << 20;
+
+/// How long after its timeout a transaction may still lack its marker, for example in an outage.
+const MARKER_DELAY_MAX: Duration = Duration::from_secs(60 * 60);
+
+impl Context {
+    /// The boundary at the end of the log.
+    pub(super) fn end_boundary(&self, queue: &Queue) -> Boundary {
+        // The transactions are published first, so the state is consistent once both stay the same.
+        loop {
+            let transactions = self.partition.transactions();
+            let end = self.partition.watermarks().progress.high_watermark;
+            if std::sync::Arc::ptr_eq(&transactions, &self.partition.transactions()) {
+                let open = transactions.open().iter().filter(|_| queue.settings.read_committed);
+                return Boundary::new(end, open.map(|(producer, open)| (*producer, open.first)));
+            }
+        }
+    }
+
+    /// The boundary at `offset`. The partition remembers only the transactions that are open now,
+    /// so the others are searched for in the log.
+    pub(super) async fn boundary_at(
+        &self,
+        queue: &Queue,
+        offset: Offset,
+    ) -> Result<Boundary, Error> {
+        let at_end = self.end_boundary(queue);
+        let log_start = self.partition.watermarks().progress.log_start;
+        let mut open = BTreeMap::new();
+        if queue.settings.read_committed
+            && (log_start.next()..at_end.end).contains(&offset)
+            && self.partition.has_had_transactions().await.map_err(|err| read_error(&err))?
+        {
+            wait_until_readable(&self.partition, offset.next()).await?;
+            open = self.open_between(self.search_start(offset).await?, offset).await?;
+        }
+        open.extend(at_end.open.into_iter().filter(|(_, first)| *first < offset));
+        let kept = open.into_iter().map(|(producer, first)| (producer, first.max(log_start)));
+        Ok(Boundary::new(offset, kept))
+    }
+
+    /// An offset before which no transaction has begun that is still open at `offset`.
+    async fn search_start(&self, offset: Offset) -> Result<Offset, Error> {
+        let progress = self.partition.watermarks().progress;
+        let offsets = progress.high_watermark.0 - progress.log_start.0;
+        let bytes_per_offset = self.partition.log_bytes() / offsets.max(1);
+        let distance_max = SEARCH_BYTES_MAX / bytes_per_offset.max(1);
+        let earliest = Offset(offset.0.saturating_sub(distance_max)).max(progress.log_start);
+        let time_of = async |offset| {
+            self.partition.append_time_at(offset).await.map_err(|err| read_error(&err))
+        };
+        let duration_max = self.core.config.transactions.timeout_max.0 + MARKER_DELAY_MAX;
+        let since = time_of(offset).await?.map(|time| time.saturating_sub(duration_max));
+        let mut distance = 1_024;
+        while offset.0 - earliest.0 > distance {
+            let start = Offset(offset.0 - distance);
+            if time_of(start).await? < since {
+                return Ok(start);
+            }
+            distance *= 2;
+        }
+        Ok(earliest)
+    }
+
+    /// The transactions that have a record in `next..end`, but not their marker.
+    async fn open_between(
+        &self,
+        mut next: Offset,
+        end: Offset,
+    ) -> Result<BTreeMap<ProducerId, Offset>, Error> {
+        let mut open = BTreeMap::new();
+        while next < end {
+            let read =
+                self.partition.read_shared(&mut ReadPause::default(), next, READ_BYTES).await;
+            let batches = read.map_err(|err| read_error(&err))?;
+            next = batches.last().ok_or_else(interrupted)?.next_offset();
+            for batch in batches.iter().filter(|batch| batch.base_offset() < end) {
+                match batch.kind() {
+                    BatchKind::Plain => {}
+                    BatchKind::Transactional => {
+                        open.entry(batch.producer_id()).or_insert(batch.base_offset());
+                    }
+                    _ => _ = open.remove(&batch.producer_id()),
+                }
+            }
+        }
+        Ok(open)
+    }
+}
+
+pub(super) fn to_wire(boundary: &Boundary) -> QueueBoundary {
+    let open = boundary.open.iter().map(|(producer, first)| BoundaryTransaction {
+        producer_id: producer.0,
+        first_offset: first.0,
+    });
+    QueueBoundary { end: boundary.end.0, open: open.collect() }
+}
+
+pub(super) fn from_wire(boundary: &QueueBoundary) -> Boundary {
+    let open = boundary.open.iter();
+    let open = open.map(|open| (ProducerId(open.producer_id), Offset(open.first_offset)));
+    Boundary::new(Offset(boundary.end), open)
+}

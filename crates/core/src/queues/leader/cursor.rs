@@ -1,0 +1,163 @@
+//! Moves a queue's cursor as far as its workers, its timers and its length limit need.
+
+use tidelog_state::queue::RecordInfo;
+use tidelog_types::queue::DropReason;
+use tidelog_types::{Offset, Timestamp, canary};
+use tokio::time::Instant;
+
+use super::Context;
+use super::active::{ActiveQueue, Head};
+use super::records::Next;
+use super::stored::Stored;
+use super::tally::Tally;
+use crate::Error;
+use crate::queues::Overflow;
+
+/// The most records and bytes that one round admits or drops, so that settlements don't wait long.
+const RECORDS_PER_ROUND_MAX: usize = 4_096;
+const BYTES_PER_ROUND_MAX: usize = 4 << 20;
+
+impl ActiveQueue {
+    /// Reads the records that may have expired under another TTL or leader, and fires their timers.
+    pub(super) async fn resolve_doubts(
+        &mut self,
+        cx: &Context,
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        let mut bytes = 0;
+        while let Some(offset) = self.backlog.next_doubted(now)
+            && bytes < BYTES_PER_ROUND_MAX
+        {
+            let Some(record) = self.records.get(cx, offset).await? else {
+                self.backlog.drop_record(offset, DropReason::Compacted);
+                continue;
+            };
+            bytes += record.memory_bytes();
+            self.backlog.resolve_doubt(&self.enqueued(cx, &record));
+        }
+        self.backlog.fire_timers(now);
+        Ok(())
+    }
+
+    /// Describes a record by the time at which it entered the queue: its append, the marker that
+    /// made it stable, or the start or seek that reached it.
+    pub(super) fn enqueued(&self, cx: &Context, record: &Stored) -> RecordInfo {
+        let mut info = record.info;
+        let replay = self.backlog.table().history.replay;
+        if info.offset < replay.end {
+            info.timestamp = info.timestamp.max(replay.time);
+        }
+        if self.backlog.queue().settings.read_committed
+            && let Some(time) = cx.partition.transactions().stable_since(info.offset)
+        {
+            info.timestamp = info.timestamp.max(time);
+        }
+        info
+    }
+
+    /// Admits as many records as the workers want. A delayed or expired record is admitted even
+    /// without a worker, so that its timer runs.
+    pub(super) async fn read_ahead(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
+        let (wanted, bytes_wanted) = self.demand();
+        let mut bytes = 0;
+        for _ in 0..RECORDS_PER_ROUND_MAX {
+            let Some(head) = self.peek(cx).await?.filter(|_| self.has_room()) else {
+                return Ok(());
+            };
+            let leasable = self.backlog.leasable().len();
+            let is_wanted = leasable < wanted && (leasable == 0 || bytes < bytes_wanted);
+            let has_timer = head.info.due.is_some_and(|due| due > now)
+                || self.backlog.expiry_of(&head.info).is_some_and(|expiry| expiry < now);
+            if !is_wanted && !has_timer {
+                return Ok(());
+            }
+            bytes += head.bytes;
+            self.admit(head, now);
+            self.backlog.fire_timers(now);
+            if bytes >= BYTES_PER_ROUND_MAX {
+                break;
+            }
+        }
+        self.resume_at = Some(Instant::now());
+        Ok(())
+    }
+
+    fn admit(&mut self, head: Head, now: Timestamp) {
+        self.tally.remove(head.info.offset);
+        self.backlog.admit(&head.info, now);
+        if head.is_misplaced {
+            self.backlog.count_misplaced();
+        }
+    }
+
+    /// Returns the record at the cursor, after moving the cursor past any gap.
+    async fn peek(&mut self, cx: &Context) -> Result<Option<Head>, Error> {
+        for _ in 0..RECORDS_PER_ROUND_MAX {
+            let cursor = self.backlog.table().cursor;
+            self.head.take_if(|head| head.info.offset < cursor);
+            if self.head.is_some() {
+                return Ok(self.head);
+            }
+            match self.records.next(cx, cursor).await? {
+                Next::Record(record) if self.includes(&record) => {
+                    self.skip_gap(cx, record.info.offset);
+                    let info = self.enqueued(cx, &record);
+                    let is_misplaced = record.is_misplaced;
+                    self.head = Some(Head { info, bytes: record.bytes(), is_misplaced });
+                }
+                Next::Record(skipped) => self.backlog.skip_to(skipped.info.offset.next()),
+                Next::GapUntil(end) => {
+                    self.skip_gap(cx, end);
+                    break;
+                }
+                Next::End => return Ok(None),
+            }
+        }
+        self.resume_at = Some(Instant::now());
+        Ok(None)
+    }
+
+    /// Moves the cursor to `end`, and counts the records on the way that compaction has removed.
+    fn skip_gap(&mut self, cx: &Context, end: Offset) {
+        let table = self.backlog.table();
+        let start =
+            table.cursor.max(table.history.start.end).max(table.history.replay.compacted_end);
+        if start < end && start < cx.partition.watermarks().progress.compaction.to {
+            self.backlog.count_drops(DropReason::Compacted, self.records.compacted_in(start..end));
+        }
+        self.backlog.skip_to(end);
+    }
+
+    /// Counts the records of a queue that may be too long, and dead-letters the oldest ready ones if
+    /// it is.
+    pub(super) async fn limit_length(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
+        let settings = &self.backlog.queue().settings;
+        let drops_head = settings.overflow == Overflow::DropHead;
+        let Some(max) = settings.length_max else { return Ok(()) };
+        if self.ready_min() <= max
+            && self.ready_max(cx) >= max
+            && !self.count_unread(cx, now).await?
+        {
+            self.resume_at = Some(Instant::now());
+        }
+        for _ in 0..RECORDS_PER_ROUND_MAX {
+            if canary!(OffsetsCountedAsRecords) {
+                self.tally = Tally::default();
+            }
+            let ready = if canary!(OffsetsCountedAsRecords) {
+                self.ready_max(cx)
+            } else {
+                self.ready_min()
+            };
+            if ready <= max || !drops_head {
+                break;
+            } else if !self.backlog.drop_head(now) {
+                let Some(head) = self.peek(cx).await?.filter(|_| self.has_room()) else { break };
+                self.admit(head, now);
+            }
+            // More records may wait to be counted.
+            self.resume_at = Some(Instant::now());
+        }
+        Ok(())
+    }
+}

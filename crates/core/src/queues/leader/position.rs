@@ -1,0 +1,126 @@
+//! The operations that set or copy a queue's whole progress: start, seek, purge, export and restore.
+
+use std::sync::Arc;
+
+use prost::Message;
+use tidelog_proto::v1::offset_spec::Spec;
+use tidelog_proto::v1::{OffsetSpec, QueueCheckpoint, UnfinishedRecord};
+use tidelog_state::queue::{Backlog, Boundary, EntryState, Replay};
+use tidelog_types::transaction::Isolation;
+use tidelog_types::{Offset, Timestamp};
+
+use super::Context;
+use super::active::ActiveQueue;
+use crate::api::position::resolve;
+use crate::queues::{Queue, Start};
+use crate::{Error, invalid};
+
+impl Context {
+    /// Starts a queue in this partition.
+    pub(super) async fn start(&self, queue: Arc<Queue>) -> Result<Backlog, Error> {
+        let is_new_partition = self.partition.group().partition.0 >= queue.initial_partitions;
+        let log_start = self.partition.watermarks().progress.log_start;
+        let boundary = match queue.start {
+            Start::Latest if !is_new_partition && !self.began_with(&queue) => {
+                self.end_boundary(&queue)
+            }
+            Start::Time(time) if !is_new_partition && !self.began_with(&queue) => {
+                self.boundary_of(&queue, &Spec::TimeMs(time.0)).await?
+            }
+            _ => Boundary::new(log_start, []),
+        };
+        let mut backlog = Backlog::start(queue, boundary.start());
+        backlog.restart(boundary, self.replay(Offset::ZERO));
+        Ok(backlog)
+    }
+
+    /// Whether the topic was created together with the queue, which then gets all its records. A
+    /// restored queue can own an older topic.
+    fn began_with(&self, queue: &Queue) -> bool {
+        let created = self.cluster.machine().topic(queue.topic).map(|topic| topic.created);
+        queue.owns_topic && created == Some(queue.created)
+    }
+
+    async fn boundary_of(&self, queue: &Queue, spec: &Spec) -> Result<Boundary, Error> {
+        let view = self.partition.watermarks();
+        let offset = resolve(&self.partition, view, spec, Isolation::ReadUncommitted).await?;
+        self.boundary_at(queue, offset).await
+    }
+
+    /// Describes the records that a queue finds in the log now.
+    fn replay(&self, imported_end: Offset) -> Replay {
+        let progress = self.partition.watermarks().progress;
+        let mut replay = Replay::default();
+        replay.end = progress.high_watermark;
+        replay.time = self.core.now();
+        replay.compacted_end = progress.compaction.to;
+        replay.imported_end = imported_end;
+        replay
+    }
+}
+
+impl ActiveQueue {
+    pub(super) async fn seek(&mut self, cx: &Context, spec: &[u8]) -> Result<(), Error> {
+        let spec: Option<Spec> = OffsetSpec::decode(spec).ok().and_then(|spec| spec.spec);
+        let spec =
+            spec.ok_or_else(|| invalid("the position must be an offset, a time or a bound"))?;
+        let boundary = cx.boundary_of(self.backlog.queue(), &spec).await?;
+        let imported_end = self.backlog.table().history.replay.imported_end;
+        self.backlog.seek_to(boundary, cx.replay(imported_end));
+        self.forget_unread();
+        Ok(())
+    }
+
+    /// Finishes the records before `boundary` that are waiting or can never be delivered, and
+    /// returns their number.
+    pub(super) fn purge(&mut self, cx: &Context, boundary: Boundary) -> u64 {
+        let end = boundary.end.min(cx.partition.watermarks().progress.high_watermark);
+        let unread = self.unread_below(end);
+        let purged = self.purge_undeliverable(end);
+        let purged = purged + self.backlog.purge_before(Boundary::new(end, boundary.open), unread);
+        self.forget_unread();
+        purged
+    }
+
+    pub(super) fn checkpoint(&self) -> QueueCheckpoint {
+        let table = self.backlog.table();
+        let unfinished = table.entries.iter().map(|(offset, entry)| UnfinishedRecord {
+            offset: offset.to_wire(),
+            deliveries: entry.deliveries,
+            failures: entry.failures,
+            due_time_ms: if let EntryState::Waiting(due) = entry.state {
+                Some(due.0)
+            } else {
+                None
+            },
+        });
+        QueueCheckpoint { next_offset: table.cursor.to_wire(), unfinished: unfinished.collect() }
+    }
+
+    /// Replaces the progress with a checkpoint from a backup. If a read fails, nothing changes.
+    pub(super) async fn restore(&mut self, cx: &Context, checkpoint: &[u8]) -> Result<(), Error> {
+        let checkpoint =
+            QueueCheckpoint::decode(checkpoint).map_err(|err| invalid(err.to_string()))?;
+        let view = cx.partition.watermarks();
+        let locate = async |offset| {
+            resolve(&cx.partition, view, &Spec::Offset(offset), Isolation::ReadUncommitted).await
+        };
+        let cursor = locate(checkpoint.next_offset).await?;
+        let now = cx.core.now();
+        let mut unfinished = Vec::new();
+        for saved in checkpoint.unfinished {
+            let record = self.records.get(cx, locate(saved.offset).await?).await?;
+            if let Some(mut info) = record.map(|record| record.info) {
+                info.timestamp = now;
+                info.due = saved.due_time_ms.map(Timestamp);
+                unfinished.push((info, saved));
+            }
+        }
+        self.backlog.restart(Boundary::new(cursor, []), cx.replay(view.progress.high_watermark));
+        for (info, saved) in unfinished {
+            self.backlog.restore(&info, saved.deliveries, saved.failures, now);
+        }
+        self.forget_unread();
+        Ok(())
+    }
+}
