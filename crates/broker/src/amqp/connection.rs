@@ -273,12 +273,15 @@ impl Connection {
         if self.heartbeat.is_some_and(|interval| frames.heard_at.elapsed() > 2 * interval + TICK) {
             return Err(Ended::Broken("the client has missed two heartbeats".to_owned()));
         }
-        let mut open =
-            self.channels.iter().filter_map(|(number, it)| Some((*number, it.as_ref()?)));
-        match open.find_map(|(number, channel)| Some((number, channel.check_timeouts().err()?))) {
-            Some((number, fault)) => self.conclude(number, Err(fault)).await,
-            None => Ok(()),
+        // Ticks are skipped while the broker is busy, so the client is not blamed for that time.
+        let waited = if is_reading { TICK } else { Duration::ZERO };
+        let check = |(number, channel): (&u16, &mut Option<Channel>)| {
+            Some((*number, channel.as_mut()?.check_timeouts(waited).err()?))
+        };
+        for (number, fault) in Vec::from_iter(self.channels.iter_mut().filter_map(check)) {
+            self.conclude(number, Err(fault)).await?;
         }
+        Ok(())
     }
 
     /// Like [`Connection::close_channel`] for all channels. Also deletes the exclusive queues.

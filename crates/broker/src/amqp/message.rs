@@ -2,10 +2,15 @@
 //!
 //! The body is the record's value. The exchange, the routing key and the exact properties are in
 //! `amqp.*` headers. Simple header values are also plain headers, for other protocols and for routing.
+//! A client of another protocol can copy `amqp.properties` and change the plain headers, so those win.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tidelog_amqp::{Properties, Table, Value};
-use tidelog_core::queues::{Death, EXCHANGE, Queue, ROUTING_KEY, deaths, header, text_header};
+use tidelog_core::queues::{
+    Death, EXCHANGE, QueueHandle, ROUTING_KEY, deaths, header, is_made_up, text_header,
+};
 use tidelog_proto::v1::{QueueDelivery, Record, RecordHeader};
 use tidelog_types::{event, queue};
 
@@ -16,6 +21,8 @@ const PROPERTIES: &str = "amqp.properties";
 
 /// The most bytes of another protocol's headers that a message gets. They must fit into one frame.
 const FOREIGN_HEADERS_BYTES_MAX: usize = 64 << 10;
+
+const SHORT_STRING_BYTES_MAX: usize = 255;
 
 const PERSISTENT: u8 = 2;
 
@@ -37,7 +44,7 @@ pub(super) fn to_record(
             ));
         }
         // A client that publishes a dead letter again must not pass on the broker's own notes.
-        if !name.starts_with("amqp.") && !name.starts_with("dlq.") {
+        if !is_brokers_note(name) {
             value.to_plain().into_iter().for_each(|value| add(name, value));
         }
     }
@@ -53,6 +60,8 @@ pub(super) fn to_record(
     }
     properties.message_id.iter().for_each(|id| add(event::AMQP_MESSAGE_ID, id.clone()));
     properties.correlation_id.iter().for_each(|id| add(event::AMQP_CORRELATION_ID, id.clone()));
+    // The queue keeps this header only if it names the authenticated user.
+    properties.user_id.iter().for_each(|user| add(queue::VERIFIED_USER, user.clone()));
     add(ROUTING_KEY, routing_key.to_owned().into());
     add(PROPERTIES, encoded);
     Ok(Record { key: None, value: Some(body), headers, time_ms: None })
@@ -69,11 +78,15 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    pub(super) fn of(delivery: QueueDelivery, queue: &Queue) -> Self {
-        let record = delivery.record.unwrap_or_default();
+    pub(super) fn of(delivery: QueueDelivery, handle: &QueueHandle) -> Self {
+        let (queue, record) = (handle.queue(), delivery.record.unwrap_or_default());
         // Any producer can write this header, and malformed properties would break the consumer.
         let stored = header(&record, PROPERTIES).and_then(|it| Properties::decode(it.clone()).ok());
+        let stored = stored.map(|stored| with_real_headers(stored, &record));
         let mut properties = stored.unwrap_or_else(|| foreign_properties(&record));
+        properties.user_id.take_if(|claimed| {
+            header(&record, queue::VERIFIED_USER) != Some(claimed) && handle.verifies_senders()
+        });
         add_deaths(&mut properties, &deaths(&record));
         if delivery.failures > 0 && queue.settings.delivery_limit.is_some() {
             properties
@@ -91,16 +104,62 @@ impl Outgoing {
     }
 }
 
+fn is_brokers_note(name: &str) -> bool {
+    name.starts_with("amqp.") || name.starts_with("dlq.")
+}
+
+/// Makes stored properties agree with the record's headers. A stored header remains if the record
+/// still has its value, or if it never was a plain header.
+fn with_real_headers(mut stored: Properties, record: &Record) -> Properties {
+    for (name, id) in [
+        (event::AMQP_MESSAGE_ID, &mut stored.message_id),
+        (event::AMQP_CORRELATION_ID, &mut stored.correlation_id),
+    ] {
+        if let Some(real) = header(record, name).filter(|real| real.len() <= SHORT_STRING_BYTES_MAX)
+        {
+            *id = Some(real.clone());
+        }
+    }
+    let real = record.headers.iter().filter(|real| !is_brokers_note(&real.name));
+    let real = BTreeSet::from_iter(real.map(|real| (real.name.as_str(), real.value.as_deref())));
+    let real_names = BTreeSet::from_iter(real.iter().map(|(name, _)| *name));
+    let is_current = |(name, value): &(&str, &Value)| match value.to_plain() {
+        _ if is_brokers_note(name) => true,
+        // A dead letter has an id of the broker's, which says nothing to the consumer.
+        _ if *name == queue::ID && header(record, name).is_some_and(|id| is_made_up(id)) => true,
+        Some(plain) => real.contains(&(*name, Some(&plain[..]))),
+        None => !real_names.contains(name),
+    };
+    let kept = Vec::from_iter(stored.headers.iter().flat_map(Table::iter).filter(is_current));
+    let kept_names = BTreeSet::from_iter(kept.iter().map(|(name, _)| *name));
+    let added = record.headers.iter().filter(|real| {
+        let name = real.name.as_str();
+        !is_brokers_note(name) && !name.starts_with("tidelog-") && !kept_names.contains(name)
+    });
+    let kept = kept.into_iter().map(|(name, value)| (name, value.clone()));
+    let headers: Table = kept.chain(foreign_headers(added)).collect();
+    if stored.headers.is_some() || headers.iter().next().is_some() {
+        stored.headers = Some(headers);
+    }
+    stored
+}
+
 /// The properties of a record that another protocol has written.
 fn foreign_properties(record: &Record) -> Properties {
+    let mut properties = Properties::default();
+    properties.headers = Some(foreign_headers(record.headers.iter()).collect());
+    properties.delivery_mode = Some(PERSISTENT);
+    properties
+}
+
+fn foreign_headers<'a>(
+    headers: impl Iterator<Item = &'a RecordHeader>,
+) -> impl Iterator<Item = (&'a str, Value)> {
     let mut room = FOREIGN_HEADERS_BYTES_MAX;
-    let headers = record.headers.iter().filter(|it| it.name.len() <= 255).filter_map(|it| {
+    headers.filter(|it| it.name.len() <= SHORT_STRING_BYTES_MAX).filter_map(move |it| {
         room = room.checked_sub(it.name.len() + it.value.as_ref().map_or(0, Bytes::len) + 6)?;
         Some((it.name.as_str(), it.value.clone().map_or(Value::Void, Value::String)))
-    });
-    let mut properties = Properties::default();
-    (properties.headers, properties.delivery_mode) = (Some(headers.collect()), Some(PERSISTENT));
-    properties
+    })
 }
 
 /// Adds RabbitMQ's headers for a dead letter.

@@ -27,6 +27,7 @@ use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::key_service_server::KeyServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
 use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
+use tidelog_proto::v1::queue_backup_service_server::QueueBackupServiceServer;
 use tidelog_proto::v1::queue_service_server::QueueServiceServer;
 use tidelog_proto::v1::schema_service_server::SchemaServiceServer;
 use tidelog_proto::v1::security_service_server::SecurityServiceServer;
@@ -68,6 +69,7 @@ pub(crate) fn serve_clients(
         .add_service(limited!(TopicAdminServiceServer::new(Services)))
         .add_service(limited!(SecurityServiceServer::new(Services)))
         .add_service(limited!(QueueServiceServer::new(Services)))
+        .add_service(limited!(QueueBackupServiceServer::new(Services)))
         .add_service(limited!(SchemaServiceServer::new(Services)))
         .add_service(limited!(CauseServiceServer::new(Services)))
         .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))

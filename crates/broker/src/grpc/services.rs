@@ -11,6 +11,7 @@ use tidelog_proto::v1::group_service_server::GroupService;
 use tidelog_proto::v1::key_service_server::KeyService;
 use tidelog_proto::v1::log_service_server::LogService;
 use tidelog_proto::v1::metadata_service_server::MetadataService;
+use tidelog_proto::v1::queue_backup_service_server::QueueBackupService;
 use tidelog_proto::v1::queue_service_server::QueueService;
 use tidelog_proto::v1::schema_service_server::SchemaService;
 use tidelog_proto::v1::security_service_server::SecurityService;
@@ -207,6 +208,13 @@ service! {
         let (first, requests) = split_first(request.into_inner()).await?;
         let responses = session.work(first.unwrap_or_default(), requests).await?;
         Ok(Response::new(responses.map_err(Status::from).boxed()))
+    }
+}
+
+service! {
+    QueueBackupService {
+        export_queue(ExportQueueRequest) -> ExportQueueResponse;
+        import_queue(ImportQueueRequest) -> ImportQueueResponse;
     }
 }
 

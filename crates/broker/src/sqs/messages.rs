@@ -84,7 +84,7 @@ struct Prepared {
 
 pub(super) async fn send(cx: &Context, request: NewMessage) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Send).await?;
-    let prepared = prepare(cx, &queue, request);
+    let prepared = prepare(&queue, request);
     enqueue(&queue, cx.message_ids()?, prepared).await.await
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn send_batch(cx: &Context, request: Batch<NewMessage>) -> Resu
     let queue = cx.open(&request.queue_url, Access::Send).await?;
     let ids = entry_ids(request.entries.iter().map(|entry| &entry.id))?;
     let prepared: Vec<_> =
-        request.entries.into_iter().map(|entry| prepare(cx, &queue, entry)).collect();
+        request.entries.into_iter().map(|entry| prepare(&queue, entry)).collect();
     if prepared.iter().flatten().map(|it| it.bytes as u64).sum::<u64>() > MESSAGE_BYTES_MAX {
         return Err(Failure::new(
             "BatchRequestTooLong",
@@ -222,7 +222,7 @@ async fn enqueue(
     }
 }
 
-fn prepare(cx: &Context, queue: &QueueHandle, message: NewMessage) -> Result<Prepared, Failure> {
+fn prepare(queue: &QueueHandle, message: NewMessage) -> Result<Prepared, Failure> {
     let (settings, body) = (&queue.queue().settings, &message.message_body);
     check_body(body)?;
     let delay = within("DelaySeconds", message.delay_seconds, 0, DELAY_SECONDS_MAX)?;
@@ -238,11 +238,7 @@ fn prepare(cx: &Context, queue: &QueueHandle, message: NewMessage) -> Result<Pre
     let mut record = Record::default();
     address(queue, &message, &mut record)?;
     if delay > 0 {
-        set_header(
-            &mut record,
-            queue::DELIVER_AT,
-            (cx.core.now().0 + delay as i64 * 1_000).to_string(),
-        );
+        set_header(&mut record, queue::DELAY, (delay * 1_000).to_string());
     }
     let (own, system) = (
         Attributes::parse(message.message_attributes)?,

@@ -9,6 +9,7 @@
 //! that lease.
 
 mod attributes;
+mod body;
 mod failure;
 mod messages;
 mod move_tasks;
@@ -32,7 +33,6 @@ use serde_json::{Value, json};
 use tidelog_auth::Credentials;
 use tidelog_core::queues::{Access, QualifiedName, QueueHandle, Queues};
 use tidelog_core::{Authenticator, Core, Endpoint};
-use tidelog_types::ErrorCode;
 use tracing::debug;
 
 use self::failure::Failure;
@@ -43,9 +43,6 @@ use crate::listener::{Accepted, http1};
 /// The account and the region in queue URLs and ARNs. Clients expect both, but Tidelog has neither.
 const ACCOUNT: &str = "000000000000";
 const REGION: &str = "us-east-1";
-
-/// The largest request. JSON can take six bytes for one byte of a message.
-const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// What a handler knows about a request apart from its body.
 struct Context {
@@ -118,21 +115,18 @@ impl Connection {
             .login(credentials(&head.headers), text("user-agent").unwrap_or_default())
             .await?;
         let _call = self.core.admit_call()?;
-        let read = http1::read_body(body, REQUEST_BYTES_MAX, self.core.receive_budget().empty());
-        let (body, _memory) = read.await.map_err(|error| match error.error_code() {
-            Ok(ErrorCode::MessageTooLarge) => {
-                Failure { status: StatusCode::PAYLOAD_TOO_LARGE, ..Failure::invalid(error.message) }
-            }
-            Ok(ErrorCode::InvalidRequest) => Failure::invalid(error.message),
-            _ => error.into(),
-        })?;
+        let has_messages = action.starts_with("SendMessage") && session.may_write_somewhere();
+        let (body, _memory) = body::read(&self.core, body, has_messages).await?;
         let cx = Context {
             core: Arc::clone(&self.core),
             queues: session.queues(),
             move_tasks: self.move_tasks.clone(),
             origin: format!("{}://{}", self.scheme, text(HOST.as_str()).unwrap_or("localhost")),
         };
-        dispatch(&cx, action, &body)?.await
+        let handling = dispatch(&cx, action, &body)?;
+        // The reservation now stands for the parsed request.
+        drop(body);
+        handling.await
     }
 }
 

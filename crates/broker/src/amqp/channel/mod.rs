@@ -5,12 +5,13 @@ mod publish;
 mod topology;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tidelog_amqp::{Method, Payload, ReplyCode};
-use tidelog_core::Core;
 use tidelog_core::queues::{Access, Action, ConsumerEvent, QualifiedName, QueueHandle, Queues};
+use tidelog_core::{Budget, Core};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -33,6 +34,8 @@ pub(super) struct Context {
     /// The pending publishes, and the results that their channels have not seen yet.
     pub(super) publishes: FuturesUnordered<BoxFuture<'static, Published>>,
     pub(super) published: Vec<Published>,
+    /// The part of the broker's receive budget that this connection may hold.
+    receive_share: Arc<Budget>,
     /// Any name in the virtual host.
     scope: QualifiedName,
     events: mpsc::Sender<ConsumerEvent>,
@@ -63,6 +66,7 @@ impl Context {
             outbox: Arc::clone(outbox),
             publishes: FuturesUnordered::new(),
             published: Vec::new(),
+            receive_share: Budget::new(core.config().limits.receive_bytes.0 as usize / 2),
             scope: QualifiedName::new(&opened.namespace, ""),
             events,
             accepts_cancel: opened.accepts_cancel,
@@ -104,9 +108,10 @@ impl Channel {
         handled.map_err(|fault| Fault { cause, ..fault })
     }
 
-    /// Fails if the client has taken too long to send a message, or to ack one.
-    pub(super) fn check_timeouts(&self) -> Result<(), Fault> {
-        self.publishing.check_timeout().and_then(|()| self.consuming.check_timeout())
+    /// Fails if the client has taken too long to send a message, or to ack one. `waited` is the time
+    /// since the last check for which the broker was ready to read.
+    pub(super) fn check_timeouts(&mut self, waited: Duration) -> Result<(), Fault> {
+        self.publishing.check_timeout(waited).and_then(|()| self.consuming.check_timeout())
     }
 
     /// Cancels the consumers, and requeues the unacked messages.
@@ -125,6 +130,7 @@ impl Channel {
                 Err(Fault::not_implemented("the immediate flag"))
             }
             Method::BasicPublish { exchange, routing_key, mandatory, .. } => {
+                cx.queues.authorize_publish(&cx.name(&exchange), &routing_key)?;
                 self.publishing.begin(exchange, routing_key, mandatory);
                 Ok(None)
             }

@@ -37,7 +37,8 @@ struct Incoming {
     exchange: String,
     routing_key: String,
     is_mandatory: bool,
-    began: Instant,
+    /// For how long the broker has been ready to read its frames.
+    waited: Duration,
     content: Option<Content>,
 }
 
@@ -46,7 +47,14 @@ struct Content {
     properties: Bytes,
     body: BytesMut,
     missing_bytes: usize,
-    memory: Reservation,
+    memory: Memory,
+}
+
+/// A message's bytes in the broker's receive budget, and in its connection's share of that.
+#[derive(Debug)]
+struct Memory {
+    of_broker: Reservation,
+    of_connection: Reservation,
 }
 
 /// The result of a publish.
@@ -63,7 +71,7 @@ impl Publishing {
             exchange,
             routing_key,
             is_mandatory,
-            began: Instant::now(),
+            waited: Duration::ZERO,
             content: None,
         });
     }
@@ -77,12 +85,12 @@ impl Publishing {
     }
 
     /// A message that never ends would hold its memory forever.
-    pub(super) fn check_timeout(&self) -> Result<(), Fault> {
-        match &self.incoming {
-            Some(Incoming { began, .. }) if began.elapsed() > limits::TIMEOUT_MAX => {
-                Err(Fault::precondition("timed out waiting for the rest of a message"))
-            }
-            _ => Ok(()),
+    pub(super) fn check_timeout(&mut self, waited: Duration) -> Result<(), Fault> {
+        let Some(incoming) = &mut self.incoming else { return Ok(()) };
+        incoming.waited += waited;
+        match incoming.waited > limits::MESSAGE_TIMEOUT {
+            true => Err(Fault::precondition("timed out waiting for the rest of a message")),
+            false => Ok(()),
         }
     }
 }
@@ -105,7 +113,8 @@ impl Channel {
                 )));
             }
             (Some(content @ None), Payload::Header(bytes, properties)) => {
-                let mut memory = cx.core.receive_budget().empty();
+                let of_broker = cx.core.receive_budget().empty();
+                let mut memory = Memory { of_broker, of_connection: cx.receive_share.empty() };
                 reserve(cx, &mut memory, properties.len()).await?;
                 // Copy the properties, or they would keep the whole read buffer in memory.
                 let (properties, body) = (Bytes::copy_from_slice(&properties), BytesMut::new());
@@ -201,6 +210,9 @@ impl Channel {
             cx.refreshed_at = Some(Instant::now());
             sent = cx.queues.publish(&name, &record).await?;
         }
+        if sent.is_none() {
+            cx.queues.count_unroutable();
+        }
         if sent.is_none() && is_mandatory {
             let (code, text) = (ReplyCode::NoRoute as u16, ReplyCode::NoRoute.name().to_owned());
             let method = Method::BasicReturn { code, text, exchange, routing_key };
@@ -236,9 +248,16 @@ fn check_user(cx: &Context, properties: &Properties) -> Result<(), Fault> {
 }
 
 /// Waits for memory. The broker does not read meanwhile, which slows the client down.
-async fn reserve(cx: &mut Context, memory: &mut Reservation, bytes: usize) -> Result<(), Fault> {
+async fn reserve(cx: &mut Context, memory: &mut Memory, bytes: usize) -> Result<(), Fault> {
+    if !memory.of_connection.grow(bytes) {
+        cx.finish_publishes().await;
+        if !memory.of_connection.grow(bytes) {
+            let text = "the connection's unfinished messages exceed half of limits.receive_bytes";
+            return Err(Fault::new(ReplyCode::ResourceError, text));
+        }
+    }
     let mut waiting = None;
-    while !memory.grow(bytes) {
+    while !memory.of_broker.grow(bytes) {
         let (backoff, deadline) = waiting
             .get_or_insert_with(|| (Backoff::default(), Instant::now() + limits::MESSAGE_TIMEOUT));
         // The connection's own pending publishes may hold the memory.

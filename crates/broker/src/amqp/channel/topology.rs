@@ -9,6 +9,9 @@ use super::{Channel, Context, REPLY_TO};
 use crate::amqp::arguments::{self, Flags};
 use crate::amqp::fault::Fault;
 
+/// How often a declaration starts again because its queue was deleted meanwhile.
+const DECLARE_ATTEMPTS: u32 = 5;
+
 impl Channel {
     pub(super) async fn change_topology(
         &mut self,
@@ -136,9 +139,29 @@ impl Channel {
         if name == REPLY_TO {
             return Ok(Method::QueueDeclareOk { queue: name, messages: 0, consumers: 1 });
         }
+        let mut attempts_left = if flags.is_some() { DECLARE_ATTEMPTS } else { 1 };
+        loop {
+            attempts_left -= 1;
+            match self.declare_once(cx, &name, flags, arguments).await {
+                // The queue was being deleted, for example because its last consumer had just left.
+                Err(fault) if fault.code == ReplyCode::NotFound && attempts_left > 0 => {
+                    cx.queues.refresh().await?;
+                }
+                declared => return declared,
+            }
+        }
+    }
+
+    async fn declare_once(
+        &mut self,
+        cx: &mut Context,
+        name: &str,
+        flags: Option<Flags>,
+        arguments: &Table,
+    ) -> Result<Method, Fault> {
         let queue = match flags {
-            Some(flags) => create_queue(cx, &name, flags, arguments).await?,
-            None => self.open(cx, &name, Access::Describe).await?,
+            Some(flags) => create_queue(cx, name, flags, arguments).await?,
+            None => self.open(cx, name, Access::Describe).await?,
         };
         self.last_declared = queue.queue().name.name.to_string();
         self.catch_up(cx).await;

@@ -41,7 +41,8 @@ pub(in crate::console) fn health_json(health: &ClusterHealthResponse) -> Value {
         HealthStatus::Degraded => "degraded",
         _ => "unavailable",
     };
-    json!({"status": status, "summary": health.summary, "warnings": health.warnings})
+    let warnings = Vec::from_iter(health.warnings.iter().chain(&health.queue_warnings));
+    json!({"status": status, "summary": health.summary, "warnings": warnings})
 }
 
 fn charts(ClusterActivity { samples, .. }: &ClusterActivity) -> Value {

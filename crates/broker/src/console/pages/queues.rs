@@ -1,5 +1,6 @@
 //! The list of queues, a queue's dead letters, and their redrive.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -9,6 +10,7 @@ use tidelog_core::{Error, Session, invalid};
 use tidelog_proto::v1::{
     self, DescribeQueueResponse, QueueName, QueuePartition, QueueSummary, Record,
 };
+use tidelog_types::queue::DropReason;
 use tidelog_types::{ErrorCode, queue};
 use tokio::time::{Instant, timeout};
 
@@ -93,7 +95,7 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
         json!({
             "queue": queue_json(&summary), "counts": counts(&queue.partitions), "dead": section(letters.await),
             "oldest_ms": queue.partitions.iter().filter_map(|it| it.oldest_time_ms).min().map(|it| call.console.core.now().0 - it),
-            "query": call.params.query(&["name", "namespace"]),
+            "query": call.params.query(&["name", "namespace"]), "unprotected_reason": summary.unprotected_reason,
             "settings": {
                 "lease_ms": settings.lease_ms, "delivery_limit": settings.delivery_limit, "ordered": settings.ordered,
                 "backoff_min_ms": settings.backoff_min_ms, "backoff_max_ms": settings.backoff_max_ms,
@@ -200,7 +202,25 @@ fn unfinished(queue: &DescribeQueueResponse) -> u64 {
 
 fn counts(partitions: &[QueuePartition]) -> Value {
     let sum = |count: fn(&QueuePartition) -> u64| partitions.iter().map(count).sum::<u64>();
+    let mut drops = BTreeMap::<&str, u64>::new();
+    for dropped in partitions.iter().flat_map(|partition| &partition.drops) {
+        *drops.entry(&dropped.reason).or_default() += dropped.records;
+    }
+    let drop_row = |(reason, records): (&&str, &u64)| {
+        let is_estimate = DropReason::from_name(reason).is_some_and(DropReason::is_estimated);
+        json!({"reason": reason, "records": records, "is_estimate": is_estimate})
+    };
+    let set_aside = partitions.iter().enumerate().flat_map(|(partition, progress)| {
+        let records = progress.set_aside.iter();
+        records.map(
+            move |it| json!({"partition": partition, "offset": it.offset, "reason": it.reason}),
+        )
+    });
     json!({
+        "is_estimate": partitions.iter().any(|it| it.ready_min.is_some_and(|min| min < it.ready)),
+        "dropped": drops.values().sum::<u64>(), "drops": Vec::from_iter(drops.iter().map(drop_row)),
+        "set_aside_count": sum(|it| it.set_aside_count), "set_aside": Vec::from_iter(set_aside.take(10)),
+        "misplaced": sum(|it| it.misplaced),
         "ready": sum(|it| it.ready), "leased": sum(|it| it.leased), "delayed": sum(|it| it.delayed), "dying": sum(|it| it.dying),
         "dead_letter_error": partitions.iter().map(|it| &it.dead_letter_error).find(|it| !it.is_empty()),
     })

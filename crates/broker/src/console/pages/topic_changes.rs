@@ -9,6 +9,7 @@ use tidelog_core::{Error, invalid, limits};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{self, ConfigValue, create_topics_result, trim_partitions_result};
 
+use super::queues;
 use super::topics::{find, summary};
 use crate::console::call::{Call, Outcome, PAGE_ROWS, Reply, first_error};
 use crate::console::command::Command;
@@ -59,7 +60,9 @@ pub(in crate::console) async fn configure(call: &Call) -> Outcome {
             format!("Set {name} to {value}."),
         ),
     };
-    let can_delete = ["retention.", "cleanup.", "compaction."].iter().any(|it| name.contains(it));
+    let can_delete = ["retention.", "cleanup.", "compaction.", "queue.protection"]
+        .iter()
+        .any(|it| name.contains(it));
     let validate_only = can_delete && call.params.text("confirmed").is_empty();
     let configs = vec![ConfigValue {
         name: name.to_owned(),
@@ -161,9 +164,12 @@ pub(in crate::console) async fn delete_preview(call: &Call) -> Outcome {
     // A topic whose partitions are offline can be deleted too.
     let logs =
         offsets::logs(&call.session, &topic.name, offsets::partitions(&topic, None)?).await?;
+    let mut queues = queues::all(&call.session).await?;
+    queues.retain(|queue| queue.topic == topic.name);
     Ok(Reply::Page(
         "delete.html",
         json!({
+            "queues": Vec::from_iter(queues.iter().map(queues::queue_json)),
             "topic": summary(&call.session, &topic),
             "records": logs.iter().map(|log| log.as_ref().ok().map(|it| it.end - it.start)).sum::<Option<i64>>(),
             "command": Command::new("topic delete", &topic.name).to_string(),

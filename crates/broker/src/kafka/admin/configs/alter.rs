@@ -31,6 +31,10 @@ const THROTTLE_RATES: [&str; 3] = [
     "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
 
+/// The configs that `AlterConfigs` keeps unless it names them. The broker sets them for a queue, so a
+/// tool that manages a topic's configs does not know them, and would remove them by accident.
+const KEPT_FOR_QUEUES: [&str; 2] = ["key.hash", "queue.protection"];
+
 /// An operation on one config.
 #[derive(Clone, Copy, Debug)]
 struct Edit<'a> {
@@ -170,6 +174,7 @@ fn changes(
     }
     if unnamed == Unnamed::Remove {
         let set = current.iter().filter(|it| is_set_on(resource, it)).map(|it| it.spec.name());
+        let set = set.filter(|name| !KEPT_FOR_QUEUES.contains(name));
         let stale: Vec<_> = set.filter(|name| changes.iter().all(|it| it.0 != *name)).collect();
         changes.extend(stale.into_iter().map(|name| (name.to_owned(), None)));
     }
