@@ -57,6 +57,9 @@ pub struct Health {
     pub leaderless_count: u32,
     /// The brokers that some of those partitions wait for after a torn tail.
     pub awaited_brokers: Vec<AwaitedBroker>,
+    /// One line for each queue partition that has set records aside, or has recently dropped or
+    /// misplaced some. They don't affect the status.
+    pub queue_warnings: Vec<String>,
     /// The first 1,000 partitions with a replica that is down or lagging far behind.
     pub under_replicated: Vec<TopicPartition>,
     /// The number of under-replicated partitions.
@@ -147,6 +150,7 @@ impl Health {
             leaderless: partitions(&health.leaderless)?,
             leaderless_count: health.leaderless_count,
             awaited_brokers: health.awaited_brokers.into_iter().map(AwaitedBroker::from).collect(),
+            queue_warnings: health.queue_warnings,
             under_replicated: partitions(&health.under_replicated)?,
             under_replicated_count: health.under_replicated_count,
             summary: health.summary,

@@ -1,5 +1,6 @@
 //! Creates, inspects and deletes queues, and moves their records.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ impl NewQueue {
         self.dead_letter_queue("")
     }
 
-    /// Recognizes a repeated [message id](super::Message::id) for this long, at most one hour.
+    /// Recognizes a repeated [message id](super::Message::id) for this long, at most 7 days.
     pub fn dedup_window(mut self, window: Duration) -> Self {
         self.settings.dedup_window_ms = Some(millis(window));
         self
@@ -120,6 +121,8 @@ pub struct QueueSummary {
     pub partitions: u32,
     /// Whether the topic was created for the queue, and is deleted with it.
     pub owns_topic: bool,
+    /// Why the topic can delete unfinished records of the queue, if it can.
+    pub unprotected_reason: Option<String>,
     /// The queue's rules.
     pub settings: QueueSettings,
 }
@@ -168,8 +171,11 @@ impl QueueDescription {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueProgress {
-    /// Records that wait for a worker. It includes delayed records that the queue has not read yet.
+    /// Records that wait for a worker. If `ready_min` is lower, this is an upper bound, because it
+    /// counts offsets that the queue has not read yet.
     pub ready: u64,
+    /// Records that certainly wait for a worker.
+    pub ready_min: u64,
     /// Records that a worker has.
     pub leased: u64,
     /// Records that wait for their due time or a retry.
@@ -178,10 +184,18 @@ pub struct QueueProgress {
     pub dying: u64,
     /// All records below this offset are finished.
     pub start: Offset,
-    /// The timestamp of the oldest unfinished record.
+    /// When the first unfinished record entered the queue.
     pub oldest: Option<Timestamp>,
     /// Why the last dead letter could not be written.
     pub dead_letter_error: Option<String>,
+    /// The records that were given up without an ack or a dead letter, by the name of the reason.
+    pub drops: BTreeMap<String, u64>,
+    /// How many of the dying records can be neither delivered nor dead-lettered.
+    pub set_aside_count: u64,
+    /// The first 10 of them, each with the cause.
+    pub set_aside: Vec<(Offset, String)>,
+    /// The records of an ordered queue whose key belongs in another partition.
+    pub misplaced: u64,
 }
 
 impl Queue {
@@ -290,7 +304,10 @@ fn summary(wire: v1::QueueSummary) -> Result<QueueSummary, Error> {
         return Err(Error::protocol(ANY_BROKER, "a queue lacks its name or settings"));
     };
     let duration = |ms: Option<u64>| ms.map(Duration::from_millis);
+    let by_ownership = || if wire.owns_topic { "" } else { "its topic was not created for it" };
+    let unprotected_reason = wire.unprotected_reason.unwrap_or_else(|| by_ownership().to_owned());
     Ok(QueueSummary {
+        unprotected_reason: Some(unprotected_reason).filter(|reason| !reason.is_empty()),
         name: name.name,
         namespace: name.namespace,
         topic: TopicName::new(&wire.topic)?,
@@ -311,13 +328,20 @@ fn summary(wire: v1::QueueSummary) -> Result<QueueSummary, Error> {
 }
 
 fn progress(wire: v1::QueuePartition) -> Result<QueueProgress, Error> {
+    let set_aside =
+        wire.set_aside.into_iter().map(|record| Ok((offset(record.offset)?, record.reason)));
     Ok(QueueProgress {
         ready: wire.ready,
+        ready_min: wire.ready_min.unwrap_or(wire.ready),
         leased: wire.leased,
         delayed: wire.delayed,
         dying: wire.dying,
         start: offset(wire.start_offset)?,
         oldest: wire.oldest_time_ms.map(Timestamp),
         dead_letter_error: Some(wire.dead_letter_error).filter(|error| !error.is_empty()),
+        drops: wire.drops.into_iter().map(|drops| (drops.reason, drops.records)).collect(),
+        set_aside_count: wire.set_aside_count,
+        set_aside: set_aside.collect::<Result<_, Error>>()?,
+        misplaced: wire.misplaced,
     })
 }

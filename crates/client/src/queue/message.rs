@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tidelog_proto::v1;
-use tidelog_types::queue::{DELIVER_AT, ID, RECORDS_PER_CALL_MAX, TTL};
+use tidelog_types::queue::{DELAY, DELIVER_AT, ID, RECORDS_PER_CALL_MAX, TTL};
 use tidelog_types::{Offset, PartitionId, Timestamp};
 
 use super::{Queue, call, millis, offset};
@@ -55,7 +55,7 @@ impl Message {
         self.header(ID, id.into())
     }
 
-    /// Delivers the message this long after it is sent, by the client's clock. At most 30 days.
+    /// Delivers the message this long after the queue has stored it. At most 30 days.
     pub fn delay(mut self, delay: Duration) -> Self {
         self.delay = Some(delay);
         self
@@ -73,7 +73,10 @@ impl Message {
 
     fn into_record(self, now: Timestamp) -> v1::Record {
         match self.delay {
-            Some(delay) => self.deliver_at(Timestamp(now.0.saturating_add_unsigned(millis(delay)))),
+            // A broker of an earlier release knows only the time. Later ones use the duration.
+            Some(delay) => self
+                .deliver_at(Timestamp(now.0.saturating_add_unsigned(millis(delay))))
+                .header(DELAY, millis(delay).to_string()),
             None => self,
         }
         .record
@@ -83,9 +86,9 @@ impl Message {
 impl Queue {
     /// Sends a message, and returns when it is on disk at a quorum.
     ///
-    /// A retry after a broker failure can write the message twice, unless it has an
-    /// [id](Message::id) and the queue has a deduplication window. A [`Producer`](crate::Producer)
-    /// that writes to the queue's topic is faster, and needs no ids.
+    /// A retry after a broker failure can write the message twice, unless the queue has a
+    /// deduplication window. A [`Producer`](crate::Producer) that writes to the queue's topic is
+    /// faster, and needs no window.
     ///
     /// # Errors
     /// If the queue does not exist or is full, or no broker responds in time.
@@ -118,7 +121,10 @@ impl Queue {
     }
 
     async fn send_request(&self, records: &[v1::Record]) -> Result<Vec<v1::SendResult>, Error> {
-        let request = v1::SendRequest { queue: self.wire_name(), records: records.to_vec() };
+        let entropy = &self.calls.cluster.environment().entropy;
+        let request_id = format!("{:016x}{:016x}", entropy.next(), entropy.next());
+        let request =
+            v1::SendRequest { queue: self.wire_name(), records: records.to_vec(), request_id };
         let results = call!(self.calls, send, request).await?.results;
         let complete = (results.len() == records.len()).then_some(results);
         complete.ok_or_else(|| Error::protocol(ANY_BROKER, "it lacks a result for a record"))

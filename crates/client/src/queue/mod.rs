@@ -23,6 +23,7 @@
 //! you. [`Queue::receive`] and [`Queue::settle`] leave that to the caller.
 
 mod admin;
+mod backup;
 mod delivery;
 mod message;
 mod prefetch;
@@ -38,6 +39,7 @@ use tokio::sync::OnceCell;
 
 pub(crate) use self::admin::list;
 pub use self::admin::{NewQueue, QueueDescription, QueueProgress, QueueSettings, QueueSummary};
+pub use self::backup::{Checkpoint, ExportedQueue, Unfinished};
 pub use self::delivery::{Action, Job, Outcome, Receipt};
 pub use self::message::{Message, Sent};
 pub use self::worker::{Worker, WorkerStats};

@@ -1,0 +1,145 @@
+//! Copies a queue's definition and progress out of a cluster, and into one.
+
+use std::time::Duration;
+
+use tidelog_proto::v1;
+use tidelog_proto::v1::queue_backup_service_client::QueueBackupServiceClient;
+use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
+
+use super::{Queue, offset};
+use crate::Error;
+use crate::cluster::{Channel, PendingResponse, RESPONSE_BYTES_MAX, Timeouts};
+
+/// How long one broker may take. An import reads every unfinished record.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// What [`Queue::import`] needs to restore one partition of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExportedQueue {
+    /// The queue's settings, and the exchanges and bindings that lead to it, as JSON.
+    pub definition: String,
+    /// The number of such exchanges that are left out, because the client may not describe them.
+    pub hidden_exchanges: u32,
+    /// The progress.
+    pub checkpoint: Checkpoint,
+}
+
+/// The progress of a queue in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Checkpoint {
+    /// All records from this offset on are unfinished.
+    pub next: Offset,
+    /// The unfinished records below it, by offset.
+    pub unfinished: Vec<Unfinished>,
+}
+
+impl Checkpoint {
+    /// Creates a checkpoint.
+    #[must_use]
+    pub const fn new(next: Offset, unfinished: Vec<Unfinished>) -> Self {
+        Self { next, unfinished }
+    }
+}
+
+/// A record that a queue has read, and not finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unfinished {
+    /// Its offset.
+    pub offset: Offset,
+    /// How often it was delivered.
+    pub deliveries: u32,
+    /// How many of those deliveries count against the delivery limit.
+    pub failures: u32,
+    /// Until when it is delayed.
+    pub due: Option<Timestamp>,
+}
+
+impl Unfinished {
+    /// A ready record that was never delivered.
+    #[must_use]
+    pub const fn new(offset: Offset) -> Self {
+        Self { offset, deliveries: 0, failures: 0, due: None }
+    }
+}
+
+impl Queue {
+    /// Returns the queue's definition, and its progress in one partition. Returns `None` for an
+    /// exclusive queue, which ends with its connection.
+    ///
+    /// # Errors
+    /// If the queue does not exist, or the cluster is below the feature level `protection`.
+    pub async fn export(&self, partition: PartitionId) -> Result<Option<ExportedQueue>, Error> {
+        let request = v1::ExportQueueRequest { queue: self.wire_name(), partition: partition.0 };
+        let call = |mut client: QueueBackupServiceClient<_>| {
+            let request = request.clone();
+            async move { client.export_queue(request).await }
+        };
+        let v1::ExportQueueResponse { definition, hidden_exchanges, checkpoint } =
+            self.call_backup_service(call).await?;
+        let Some(checkpoint) = checkpoint else { return Ok(None) };
+        let decode = |record: v1::UnfinishedRecord| {
+            let v1::UnfinishedRecord { deliveries, failures, .. } = record;
+            let due = record.due_time_ms.map(Timestamp);
+            Ok(Unfinished { offset: offset(record.offset)?, deliveries, failures, due })
+        };
+        let unfinished =
+            checkpoint.unfinished.into_iter().map(decode).collect::<Result<_, Error>>()?;
+        let checkpoint = Checkpoint::new(offset(checkpoint.next_offset)?, unfinished);
+        Ok(Some(ExportedQueue { definition, hidden_exchanges, checkpoint }))
+    }
+
+    /// Creates the queue on `topic` unless it exists, with its exchanges and bindings, and replaces
+    /// its progress in one partition. The checkpoint must have the offsets of that topic.
+    ///
+    /// # Errors
+    /// If the topic does not exist, or the queue exists on another topic.
+    pub async fn import(
+        &self,
+        topic: &TopicName,
+        definition: &str,
+        partition: PartitionId,
+        checkpoint: &Checkpoint,
+    ) -> Result<(), Error> {
+        let encode = |record: &Unfinished| v1::UnfinishedRecord {
+            offset: record.offset.to_wire(),
+            deliveries: record.deliveries,
+            failures: record.failures,
+            due_time_ms: record.due.map(|due| due.0),
+        };
+        let request = v1::ImportQueueRequest {
+            queue: self.wire_name(),
+            topic: topic.to_string(),
+            definition: definition.to_owned(),
+            partition: partition.0,
+            checkpoint: Some(v1::QueueCheckpoint {
+                next_offset: checkpoint.next.to_wire(),
+                unfinished: checkpoint.unfinished.iter().map(encode).collect(),
+            }),
+        };
+        let call = |mut client: QueueBackupServiceClient<_>| {
+            let request = request.clone();
+            async move { client.import_queue(request).await }
+        };
+        self.call_backup_service(call).await.map(drop)
+    }
+
+    async fn call_backup_service<T: Send + 'static, F: PendingResponse<T>>(
+        &self,
+        call: impl Fn(QueueBackupServiceClient<Channel>) -> F + Send + Sync,
+    ) -> Result<T, Error> {
+        let (cluster, preferred) = (&self.calls.cluster, &self.calls.preferred);
+        let total = cluster.request_timeout() + ATTEMPT_TIMEOUT;
+        let attempt = |channel| {
+            call(
+                QueueBackupServiceClient::new(channel)
+                    .max_decoding_message_size(RESPONSE_BYTES_MAX),
+            )
+        };
+        cluster
+            .request_in_turn(preferred, Timeouts { per_broker: ATTEMPT_TIMEOUT, total }, attempt)
+            .await
+    }
+}
