@@ -122,6 +122,7 @@ impl Failure {
         self.is(ErrorCode::TopicAuthorizationFailed)
             || self.is(ErrorCode::GroupAuthorizationFailed)
             || self.is(ErrorCode::ClusterAuthorizationFailed)
+            || self.is(ErrorCode::TransactionalIdAuthorizationFailed)
     }
 
     /// Returns whether a broker returned `code`.

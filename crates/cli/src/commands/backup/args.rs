@@ -11,8 +11,8 @@ use crate::terminal::Codec;
 #[derive(Args, Debug)]
 #[command(
     after_help = "Exports each partition up to the end offset it had when the export began. The file holds \
-     the records with their offsets and timestamps, the topic's configs and partition count, and \
-     checksums. It appears under its final name only when complete. Restore it with `tidelog \
+     the records with their offsets and timestamps, the topic's configs and partition count, its \
+     queues with their progress and bindings, and checksums. It appears under its final name only when complete. Restore it with `tidelog \
      topic import`."
 )]
 pub(crate) struct ExportArgs {
@@ -57,4 +57,10 @@ pub(crate) struct ImportArgs {
     /// Overwrite offsets that groups have already committed for the topic
     #[arg(long, conflicts_with = "no_groups")]
     pub(super) overwrite_groups: bool,
+    /// Do not restore the topic's queues. --into implies this
+    #[arg(long)]
+    pub(super) no_queues: bool,
+    /// Import even if a schema id in the records means another schema in this cluster
+    #[arg(long)]
+    pub(super) ignore_schemas: bool,
 }

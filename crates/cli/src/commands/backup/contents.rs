@@ -40,6 +40,7 @@ impl Contents {
         let mut reader = Reader::open(input)?;
         let (mut commits, mut record_bytes_max) = (Vec::new(), 0);
         let mut positions = Positions::default();
+        reader.head().queues.iter().for_each(|queue| queue.add_offsets_to(&mut positions));
         while let Some(item) = reader.next()? {
             match item {
                 Item::Commit(commit) => {

@@ -28,12 +28,13 @@ const IMPORT_OVERRIDES: [(&str, &str); 5] = [
 /// Config overrides that lift the topic's limits on timestamps, writers and contents during an
 /// import. Older clusters don't have these configs and would reject them. So each override is used
 /// only if its config appears in the backup or in the cluster's defaults.
-const LIFTED_LIMITS: [(&str, &str); 7] = [
+const LIFTED_LIMITS: [(&str, &str); 8] = [
     ("message.timestamp.after.max.ms", "9223372036854775807"),
     ("message.timestamp.before.max.ms", "9223372036854775807"),
     // The records bring their versions in a header.
     ("key.versions", "false"),
     ("key.partition.delimiter", ""),
+    ("key.hash", "any"),
     ("key.schema.validation", "none"),
     ("value.schema.validation", "none"),
     ("record.format", "any"),
@@ -173,6 +174,8 @@ fn new_topic(import: &Import<'_>) -> NewTopic {
 /// `min.compaction.lag.ms` if it is lower. Tidelog's first release allowed a maximum below the
 /// minimum, but brokers now reject that. The topic's behavior stays the same, because the first
 /// release used the minimum in that case.
+///
+/// An upgrade also leaves `queue.protection` on a compacted topic, which brokers refuse for a new one.
 fn accepted(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     const MAX: &str = "max.compaction.lag.ms";
     let lag = |key: &str| configs.get(key)?.parse::<u64>().ok();
@@ -181,6 +184,11 @@ fn accepted(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         && min > max
     {
         accepted.insert(MAX.to_owned(), min.to_string());
+    }
+    if configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+        accepted
+            .entry("queue.protection".to_owned())
+            .and_modify(|value| *value = "false".to_owned());
     }
     accepted
 }

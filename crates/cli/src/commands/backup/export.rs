@@ -6,19 +6,20 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use tidelog_client::admin::{ConfigSource, OffsetAt, TopicDescription};
-use tidelog_client::{Client, ErrorCode, Position, ReadError};
+use tidelog_client::{Client, ErrorCode, Isolation, Position, ReadError};
 use tidelog_types::{Offset, TopicName, TopicPartition};
 
 use super::args::ExportArgs;
 use super::format::{End, Head, PartitionEnd, VERSION};
 use super::progress::Progress;
+use super::schemas::SchemaIds;
 use super::target::{Draft, files, is_stdio, write_error};
 use super::writer::Writer;
-use super::{groups, stored};
+use super::{groups, queues, stored, supports_version_2};
 use crate::commands::consume::consumed;
 use crate::connection::{connect, offsets};
 use crate::terminal::moment::now;
-use crate::terminal::{Column, Failure, Globals, Interrupt, Outcomes, Zone};
+use crate::terminal::{Column, Failure, Globals, Interrupt, Outcomes, Zone, warn};
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -58,7 +59,7 @@ pub(crate) async fn run(globals: &Globals, args: &ExportArgs) -> Result<ExitCode
     let mut outcomes = Outcomes::default();
     let mut all = Vec::new();
     for (topic, file) in topics.iter().zip(files) {
-        let export = Export { client: &client, topic, groups: args.groups, file: &file };
+        let export = Export { globals, client: &client, topic, groups: args.groups, file: &file };
         let named = |failure: Failure| failure.at(|why| format!("export of {topic}: {why}"));
         all.extend(outcomes.record(export.run(&mut interrupt).await.map_err(named)));
         if interrupt.is_requested() {
@@ -74,6 +75,7 @@ pub(crate) async fn run(globals: &Globals, args: &ExportArgs) -> Result<ExitCode
 
 /// The export of one topic.
 struct Export<'a> {
+    globals: &'a Globals,
     client: &'a Client,
     topic: &'a TopicName,
     groups: bool,
@@ -96,7 +98,7 @@ impl Export<'_> {
         if let Some(draft) = draft {
             draft.publish(&end)?;
         }
-        let End { records, groups, partitions } = end;
+        let End { records, groups, partitions, .. } = end;
         let (topic, file) = (self.topic.to_string(), self.file.to_owned());
         Ok(Exported { topic, file, bytes, records, groups, partitions })
     }
@@ -109,17 +111,20 @@ impl Export<'_> {
             partition: at.partition,
         };
         let partitions: Vec<_> = info.partitions.iter().map(name).collect();
-        // Fetch the groups' committed offsets before the end offsets, so that no committed offset
-        // is beyond the last record in the backup.
+        // Fetch the progress of queues and groups before the end offsets, so that none of it is
+        // beyond the last record in the backup.
+        let version = if supports_version_2(self.client).await? { VERSION } else { 1 };
+        let mut head = head(&info, &self.client.cluster_id(), version);
+        head.queues = queues::export(self.globals, self.client, &head).await?;
         let commits = match self.groups {
             true => groups::committed(self.client, self.topic).await?,
             false => Vec::new(),
         };
         let starts = offsets::list(self.client, &partitions, OffsetAt::Earliest).await?;
-        let mut ends = offsets::list(self.client, &partitions, OffsetAt::Latest).await?;
+        let mut ends = self.stable_ends(&partitions).await?;
         let write_error = write_error(self.file);
 
-        let head = head(&info, &self.client.cluster_id());
+        let mut schema_ids = SchemaIds::default();
         let mut writer = Writer::begin(out, &head).map_err(&write_error)?;
         commits.iter().try_for_each(|commit| writer.commit(commit)).map_err(&write_error)?;
         let total = ends.iter().zip(&starts).map(|(end, start)| end.0.saturating_sub(start.0));
@@ -140,7 +145,9 @@ impl Export<'_> {
             let mut reader = stored::reader(self.client, ranges).await?;
             while let Some(record) = reader.recv().await.map_err(explain_read_error)? {
                 counts[record.partition.0 as usize] += 1;
-                writer.record(&consumed(record)).map_err(&write_error)?;
+                let record = consumed(record);
+                schema_ids.add(&record.content);
+                writer.record(&record).map_err(&write_error)?;
                 if progress.step() {
                     // Yield to the async runtime, so that Ctrl-C is noticed. The loop would
                     // otherwise never yield while records keep arriving.
@@ -158,8 +165,32 @@ impl Export<'_> {
             }
             passes.iter().for_each(|pass| ends[pass.index] = pass.end);
         }
+        if version >= 2 {
+            writer.schemas = schema_ids.look_up(self.client).await?;
+        }
         let (_, end, bytes) = writer.finish(&ends).map_err(&write_error)?;
         Ok((end, bytes))
+    }
+
+    /// Returns where the export ends in each partition. Warns if an open transaction makes it end
+    /// before records that were written earlier.
+    async fn stable_ends(&self, partitions: &[TopicPartition]) -> Result<Vec<Offset>, Failure> {
+        let admin = self.client.admin().isolation(Isolation::ReadUncommitted);
+        let latest = partitions.iter().map(|partition| (partition.clone(), OffsetAt::Latest));
+        let written = admin.list_offsets(latest).await;
+        let ends = offsets::list(self.client, partitions, OffsetAt::Latest).await?;
+        for ((partition, written), end) in written.into_iter().zip(&ends) {
+            let written = written?.offset;
+            if *end < written {
+                let text = format!(
+                    "the export of {partition} stops at an open transaction at offset {end}, and \
+                     leaves out all records up to offset {written}: export again after it has ended \
+                     (tidelog transaction list)"
+                );
+                warn(self.globals.color(), &text);
+            }
+        }
+        Ok(ends)
     }
 
     /// Returns the additional reads that the export of a compacted topic needs.
@@ -206,10 +237,10 @@ fn explain_read_error(error: ReadError) -> Failure {
     Failure::from(error).next_step_for(ErrorCode::OffsetOutOfRange, advice)
 }
 
-fn head(info: &TopicDescription, cluster: &str) -> Head {
+fn head(info: &TopicDescription, cluster: &str, version: u32) -> Head {
     let own = info.configs.iter().filter(|config| config.source != ConfigSource::Default);
     Head {
-        tidelog_backup: VERSION,
+        tidelog_backup: version,
         topic: info.name.to_string(),
         cluster: cluster.to_owned(),
         exported: Zone::Utc.show(now()),
@@ -217,6 +248,7 @@ fn head(info: &TopicDescription, cluster: &str) -> Head {
         partitions: info.partitions.len() as u32,
         replication_factor: info.replication_factor(),
         configs: own.map(|config| (config.name.clone(), config.value.clone())).collect(),
+        queues: Vec::new(),
     }
 }
 

@@ -13,6 +13,9 @@
 //!
 //! - The file holds a header, the committed offsets, the records and an end marker, in that order.
 //!   Every line ends with a line feed.
+//! - From version 2, the header can hold the topic's `queues`, and the end marker the `schemas` whose
+//!   ids its records start with. A cluster below the feature level `protection` is exported as
+//!   version 1, which its own release can read.
 //! - Records use the format of `consume --json` and are in offset order within each partition.
 //!   Compaction leaves gaps between offsets. For a partition with gaps, the end marker also holds
 //!   the number of `records`.
@@ -35,8 +38,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::sums::Sum;
 
-/// The format version. Increase it for any change that an older reader would misinterpret.
-pub(crate) const VERSION: u32 = 1;
+/// The latest format version. Increase it for any change that an older reader would misinterpret.
+pub(crate) const VERSION: u32 = 2;
 /// A block is the run of lines between two checksum lines. It ends when it reaches either of these
 /// limits.
 pub(super) const BLOCK_LINES_MAX: u64 = 1_000;
@@ -74,6 +77,54 @@ pub(crate) struct Head {
     pub(super) replication_factor: u32,
     /// The configs that are set on the topic itself, rather than inherited from the defaults.
     pub(super) configs: BTreeMap<String, String>,
+    /// The queues on the topic.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) queues: Vec<SavedQueue>,
+}
+
+/// A queue on the exported topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedQueue {
+    pub(super) name: String,
+    pub(super) namespace: String,
+    /// Its settings, exchanges and bindings, as the broker has exported them.
+    pub(super) definition: String,
+    /// Its progress in each partition, in order.
+    pub(super) partitions: Vec<SavedProgress>,
+}
+
+/// A queue's progress in one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedProgress {
+    /// All records from this offset on are unfinished.
+    pub(super) next: u64,
+    /// The unfinished records below it, by offset.
+    pub(super) unfinished: Vec<SavedEntry>,
+}
+
+/// An unfinished record that its queue has read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedEntry {
+    pub(super) offset: u64,
+    pub(super) deliveries: u32,
+    pub(super) failures: u32,
+    /// Until when it is delayed, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) due_ms: Option<i64>,
+}
+
+/// What a schema id meant in the exported cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SavedSchema {
+    pub(super) id: u32,
+    pub(super) format: String,
+    pub(super) text: String,
+    /// The name and the text of each schema that it refers to.
+    pub(super) dependencies: Vec<(String, String)>,
 }
 
 /// A group's committed offset for one partition of the exported topic.
@@ -102,6 +153,9 @@ pub(crate) struct End {
     pub(super) groups: u64,
     /// All partitions, in order.
     pub(super) partitions: Vec<PartitionEnd>,
+    /// The registered schemas whose ids the keys or values start with.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) schemas: Vec<SavedSchema>,
 }
 
 /// The summary of one partition, as stored in the last line of a backup.

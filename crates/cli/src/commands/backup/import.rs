@@ -10,15 +10,14 @@ use tidelog_types::{PartitionId, TopicName};
 
 use super::args::ImportArgs;
 use super::contents::Contents;
-use super::destination;
 use super::groups::{self, Moved};
 use super::imported::Imported;
 use super::reader::{Damage, Item, Reader};
 use super::restore::Restore;
 use super::source::Source;
-use super::stored;
 use super::sums::Sums;
 use super::target::{failed, is_stdio};
+use super::{destination, queues, stored, supports_version_2};
 use crate::connection::connect;
 use crate::terminal::{Failure, Globals, Interrupt, chain, shell_word};
 
@@ -32,22 +31,28 @@ const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// Creates a topic from a backup file, then verifies the topic against the file.
 ///
-/// The import first validates the file, the destination topic and the consumer groups, and only
-/// then creates the topic. It commits the groups' offsets after writing the records, so that no
+/// The import first validates the file, the destination topic, the consumer groups, the queues and
+/// the schemas, and only then creates the topic. It commits the groups' offsets after writing the records, so that no
 /// group starts consuming an incomplete topic.
 pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode, Failure> {
     let file = Source::open(&args.file)?;
     let contents = file.lines().map_err(Damage::from).and_then(Contents::check);
-    let contents = contents.map_err(|damage| damaged(args, &damage))?;
+    let mut contents = contents.map_err(|damage| damaged(args, &damage))?;
     let client = connect(globals).await?;
+    if supports_version_2(&client).await? {
+        queues::protect_earlier_topic(&mut contents.head);
+    }
     let topic = args.into.clone().unwrap_or_else(|| contents.topic.clone());
     let groups = match args.no_groups {
         true => BTreeMap::new(),
         false => groups::moved(&contents.commits, &contents.positions),
     };
-    let import = Import { client: &client, args, file: &file, contents: &contents, topic: &topic };
+    let import =
+        Import { globals, client: &client, args, file: &file, contents: &contents, topic: &topic };
     let held = destination::find(&import).await?;
     groups::check(&client, &topic, &groups, args.overwrite_groups).await?;
+    import.check_queues().await?;
+    import.check_schemas().await?;
 
     let mut interrupt = Interrupt::listen()?;
     match &held {
@@ -61,7 +66,7 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
     }
     let filled = interrupt.race(import.fill(held.as_deref(), &groups)).await;
     let filled = filled.unwrap_or_else(|| Err(Failure::new("interrupted")));
-    filled.map_err(|failure| partial_import(globals, args, &topic, &failure))?;
+    let queues = filled.map_err(|failure| partial_import(globals, args, &topic, &failure))?;
 
     let imported = Imported {
         topic: topic.to_string(),
@@ -70,6 +75,7 @@ pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode
         resumed: held.into_iter().flatten().sum(),
         partitions: contents.end.partitions.clone(),
         groups: groups.into_values().flatten().collect(),
+        queues,
     };
     globals.output().item("topic.import", &imported, |_| imported.page())?;
     Ok(ExitCode::SUCCESS)
@@ -96,16 +102,19 @@ fn partial_import(
         (_, true) => " --overwrite-groups",
         _ => "",
     };
+    let queues = if args.no_queues { " --no-queues" } else { "" };
+    let schemas = if args.ignore_schemas { " --ignore-schemas" } else { "" };
     // Include the cluster flags, so that a copied command runs against the same cluster.
     let at = globals.cluster_flags();
     Failure::new(format!("topic {topic} is only partially imported: {lines}")).next_step(format!(
-        "resume with `tidelog topic import {file}{into}{groups} --resume{at}`, or delete the \
+        "resume with `tidelog topic import {file}{into}{groups}{queues}{schemas} --resume{at}`, or delete the \
          topic: tidelog topic delete {topic}{at}"
     ))
 }
 
 /// The import of a verified file into a topic.
 pub(super) struct Import<'a> {
+    pub(super) globals: &'a Globals,
     pub(super) client: &'a Client,
     pub(super) args: &'a ImportArgs,
     file: &'a Source,
@@ -114,11 +123,12 @@ pub(super) struct Import<'a> {
 }
 
 impl Import<'_> {
+    /// Returns the queues that it has restored.
     async fn fill(
         &self,
         held: Option<&[u64]>,
         groups: &BTreeMap<String, Vec<Moved>>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<String>, Failure> {
         let Self { client, args, contents, topic, .. } = *self;
         client.admin().wait_for_leaders(topic, LEADERS_TIMEOUT).await?;
         let nothing = vec![0; contents.end.partitions.len()];
@@ -138,7 +148,9 @@ impl Import<'_> {
         restore.run(self.file.lines().map_err(|error| failed("read", &args.file, &error))?).await?;
         self.compare().await?;
         groups::commit(client, topic, groups, args.overwrite_groups).await?;
-        destination::complete(self).await
+        // The queues must know their unfinished records before retention is turned on again.
+        let queues = self.restore_queues().await?;
+        destination::complete(self).await.map(|()| queues)
     }
 
     /// Reads the topic back and compares its record counts and checksums with the file.

@@ -19,6 +19,8 @@ pub(super) struct Imported {
     /// The partitions' offset ranges in the file. In the new topic, each starts at 0.
     pub(super) partitions: Vec<PartitionEnd>,
     pub(super) groups: Vec<Moved>,
+    /// The quoted names of the restored queues.
+    pub(super) queues: Vec<String>,
 }
 
 const PARTITION_COLUMNS: &[Column] = &[
@@ -52,6 +54,9 @@ impl Imported {
         if !self.groups.is_empty() {
             page =
                 page.heading("Groups").table(GROUP_COLUMNS, self.groups.iter().map(Moved::cells));
+        }
+        for queue in &self.queues {
+            page = page.sentence(format!("restored queue {queue} with its progress"));
         }
         let records = plural(self.records, "record");
         page.verdict(true, format!("{} holds {records}, verified against the backup", self.topic))

@@ -4,6 +4,7 @@
 //! - `export` copies a topic into a file, which `target` creates.
 //! - `import` verifies the file (`source`, `contents`), creates the topic (`destination`), produces
 //!   the records (`restore`) and commits the consumer groups' offsets (`groups`).
+//! - `queues` and `schemas` hold both directions for the topic's queues and its records' schema ids.
 //! - `sums` computes per-partition checksums, both for a file and for a topic (`stored`).
 //!
 //! A partial backup is never used. An export gives the file its final name only after syncing it
@@ -19,8 +20,10 @@ mod import;
 mod imported;
 mod positions;
 mod progress;
+mod queues;
 mod reader;
 mod restore;
+mod schemas;
 mod source;
 mod stored;
 mod sums;
@@ -34,8 +37,16 @@ pub(crate) use import::run as import;
 pub use reader::Damage;
 
 use reader::{Item, Reader};
-use tidelog_types::Offset;
+use tidelog_client::Client;
+use tidelog_types::{FeatureLevel, Offset};
 use writer::Writer;
+
+use crate::terminal::Failure;
+
+/// Whether the cluster has the feature level that version 2 of the format needs.
+async fn supports_version_2(client: &Client) -> Result<bool, Failure> {
+    Ok(client.admin().cluster().await?.feature_level >= FeatureLevel::PROTECTION)
+}
 
 /// Parses a backup and serializes it again. Tests use this to check that a round trip loses no
 /// records, offsets or metadata. Block boundaries may differ from the input.
@@ -51,6 +62,7 @@ pub fn rewritten(input: &[u8]) -> Result<Vec<u8>, Damage> {
             Item::Record(record) => writer.record(&record)?,
         }
     }
+    writer.schemas = reader.end().map(|end| end.schemas.clone()).unwrap_or_default();
     let ends = reader.end().into_iter().flat_map(|end| &end.partitions);
     let ends: Vec<Offset> = ends.map(|partition| Offset(partition.end)).collect();
     Ok(writer.finish(&ends)?.0)

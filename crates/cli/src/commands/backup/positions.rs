@@ -5,6 +5,7 @@
 //! even if compaction left gaps in the original offsets.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 /// Counts how many of a backup's records precede each committed offset. The caller must add all
 /// committed offsets before it adds the first record.
@@ -13,6 +14,8 @@ pub(super) struct Positions {
     /// Maps a partition and committed offset to a number of records. The number counts the records
     /// below that offset, but at or above the partition's next lower committed offset.
     between: BTreeMap<(u32, u64), u64>,
+    /// The running totals of `between` in each partition, once all records are added.
+    below: OnceLock<BTreeMap<(u32, u64), u64>>,
 }
 
 impl Positions {
@@ -30,7 +33,17 @@ impl Positions {
     /// Returns the offset in the imported topic that corresponds to the committed `offset`, which
     /// must have been passed to `add_commit`.
     pub(super) fn translate(&self, partition: u32, offset: u64) -> u64 {
-        self.between.range((partition, 0)..=(partition, offset)).map(|(_, records)| records).sum()
+        self.below.get_or_init(|| self.running_totals())[&(partition, offset)]
+    }
+
+    fn running_totals(&self) -> BTreeMap<(u32, u64), u64> {
+        let (mut current, mut total) = (0, 0);
+        let add = |(&(partition, offset), records): (&(u32, u64), &u64)| {
+            total = if partition == current { total + records } else { *records };
+            current = partition;
+            ((partition, offset), total)
+        };
+        self.between.iter().map(add).collect()
     }
 }
 

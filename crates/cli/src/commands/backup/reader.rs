@@ -28,7 +28,7 @@ pub enum Damage {
         reason: String,
     },
     /// The file uses an unsupported format version.
-    #[error("has format version {found}, but this release only reads version {VERSION}")]
+    #[error("has format version {found}, but this release only reads versions 1 to {VERSION}")]
     Version {
         /// The version in the file.
         found: u32,
@@ -100,12 +100,16 @@ impl<R: BufRead> Reader<R> {
         }
         let foreign = |error: serde_json::Error| Damage::Foreign { reason: reason(&error) };
         let version: Version = serde_json::from_slice(&buffer).map_err(foreign)?;
-        if version.tidelog_backup != VERSION {
+        if !(1..=VERSION).contains(&version.tidelog_backup) {
             return Err(Damage::Version { found: version.tidelog_backup });
         }
         let head: Head = serde_json::from_slice(&buffer).map_err(foreign)?;
         let topic = TopicName::new(&head.topic);
         let topic = topic.map_err(|error| Damage::Foreign { reason: error.to_string() })?;
+        if let Some(queue) = head.queues.iter().find(|queue| !queue.is_valid(head.partitions)) {
+            let reason = format!("the progress of queue {:?} does not fit the topic", queue.name);
+            return Err(Damage::Malformed { line: 1, reason });
+        }
         let sums = Sums::default();
         Ok(Self { input, head, topic, buffer, line: 1, crc: 0, sums, commits: 0, end: None })
     }

@@ -7,26 +7,27 @@ use proptest::prelude::*;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
 use super::contents::Contents;
-use super::format::{Commit, Head, VERSION};
+use super::format::{Commit, Head};
 use super::reader::{Damage, Item, Reader};
 use super::rewritten;
 use super::source::Source;
 use super::writer::Writer;
 use crate::terminal::record::{Consumed, Content};
 
-/// A reference file in the current format. Changing it breaks compatibility with existing backups.
+/// A reference file of version 1. Changing it breaks compatibility with existing backups.
 const GOLDEN: &[u8] = include_bytes!("golden.backup");
 
 fn head(partitions: u32) -> Head {
     let configs = [("retention.ms".to_owned(), "5000".to_owned())];
     Head {
-        tidelog_backup: VERSION,
+        tidelog_backup: 1,
         topic: "orders".to_owned(),
         cluster: "6f1c".to_owned(),
         exported: "2026-11-02T10:00:00.000Z".to_owned(),
         partitions,
         replication_factor: 3,
         configs: BTreeMap::from(configs),
+        queues: Vec::new(),
     }
 }
 
@@ -169,7 +170,7 @@ fn invalid_headers_are_reported() {
         ("", "is truncated at line 1"),
         ("hello\n", "is not a topic backup: expected value"),
         ("{\"value\":\"x\"}\n", "missing field `tidelog_backup`"),
-        ("{\"tidelog_backup\":2,\"more\":1}\n", "has format version 2, but this release"),
+        ("{\"tidelog_backup\":3,\"more\":1}\n", "has format version 3, but this release"),
     ] {
         let damage = read(file.as_bytes()).unwrap_err().to_string();
         assert!(damage.contains(words), "{file:?}: {damage}");

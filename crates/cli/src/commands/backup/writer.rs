@@ -6,7 +6,8 @@ use serde::Serialize;
 use tidelog_types::{Offset, PartitionId};
 
 use super::format::{
-    AFTER_CHECKSUM, BLOCK_BYTES_MAX, BLOCK_LINES_MAX, Commit, Crc, End, Head, PartitionEnd, open,
+    AFTER_CHECKSUM, BLOCK_BYTES_MAX, BLOCK_LINES_MAX, Commit, Crc, End, Head, PartitionEnd,
+    SavedSchema, open,
 };
 use super::sums::Sums;
 use crate::terminal::record::Consumed;
@@ -23,6 +24,8 @@ pub(crate) struct Writer<W> {
     bytes: u64,
     sums: Sums,
     commits: u64,
+    /// The schemas for the end marker.
+    pub(super) schemas: Vec<SavedSchema>,
     /// The lines and bytes written since the last `block` line, which holds a checksum.
     block_lines: u64,
     block_bytes: u64,
@@ -42,6 +45,7 @@ impl<W: Write> Writer<W> {
             bytes: 0,
             sums: Sums::default(),
             commits: 0,
+            schemas: Vec::new(),
             block_lines: 0,
             block_bytes: 0,
         };
@@ -85,7 +89,8 @@ impl<W: Write> Writer<W> {
         let partitions = (0..).map(PartitionId).zip(ends);
         let partitions = partitions.map(|(partition, end)| self.partition_end(partition, *end));
         let partitions = partitions.collect::<io::Result<_>>()?;
-        let end = End { records: self.sums.records(), groups: self.commits, partitions };
+        let schemas = std::mem::take(&mut self.schemas);
+        let end = End { records: self.sums.records(), groups: self.commits, partitions, schemas };
         self.checked("end", &end)?;
         self.out.flush()?;
         Ok((self.out, end, self.bytes))

@@ -126,7 +126,9 @@ async fn refresh(globals: &Globals, client: &mut Option<Client>) -> Result<Healt
 pub(crate) async fn fetch(client: &Client) -> Result<HealthView, Failure> {
     let health = client.admin().health().await?;
     let warnings = timeout(WARNINGS_TIMEOUT, warnings(client, health.answered_by)).await;
-    Ok(HealthView { warnings: warnings.ok().flatten().unwrap_or_default(), ..health.into() })
+    let mut view = HealthView::from(health);
+    view.warnings.extend(warnings.ok().flatten().unwrap_or_default());
+    Ok(view)
 }
 
 /// Returns `None` if the broker is too old to have warnings, or the caller may not see them.
@@ -165,7 +167,7 @@ impl From<Health> for HealthView {
             under_replicated_count: health.under_replicated_count,
             leaderless: names(&health.leaderless),
             under_replicated: names(&health.under_replicated),
-            warnings: Vec::new(),
+            warnings: health.queue_warnings,
         }
     }
 }

@@ -75,3 +75,11 @@ pub(crate) fn run(globals: &Globals, command: QueueCommand) -> Result<ExitCode, 
         Ok(ExitCode::SUCCESS)
     })
 }
+
+/// A queue's name in a message. It is quoted, because an AMQP client may have put anything in it.
+pub(crate) fn label(name: &str, namespace: &str) -> String {
+    match namespace {
+        "" => format!("{name:?}"),
+        _ => format!("{name:?} in {namespace:?}"),
+    }
+}

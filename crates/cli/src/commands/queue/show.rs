@@ -1,14 +1,16 @@
 //! `tidelog queue list` and `describe`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use tidelog_client::Client;
 use tidelog_client::queue::{Queue, QueueProgress, QueueSummary};
+use tidelog_types::queue::DropReason;
 
 use crate::terminal::moment::now;
-use crate::terminal::{Column, Failure, Globals, Page, or_dash, warn};
+use crate::terminal::{Column, Failure, Globals, Page, or_dash, plural, warn};
 
 /// How many queues `list` describes at once.
 const DESCRIBES_IN_FLIGHT: usize = 16;
@@ -22,6 +24,8 @@ pub(super) struct Definition {
     group: String,
     partition_count: u32,
     owns_topic: bool,
+    /// Why the topic can delete unfinished records, if it can.
+    unprotected_reason: Option<String>,
     lease_ms: u128,
     delivery_limit: Option<u64>,
     backoff_min_ms: u128,
@@ -36,10 +40,16 @@ pub(super) struct Definition {
 #[derive(Debug, Serialize)]
 struct Counts {
     ready: u64,
+    /// If this is lower, `ready` is an upper bound.
+    ready_min: u64,
     leased: u64,
     delayed: u64,
     dying: u64,
     oldest_seconds: Option<i64>,
+    /// The records that were given up without an ack or a dead letter, by reason.
+    dropped: BTreeMap<String, u64>,
+    set_aside: u64,
+    misplaced: u64,
 }
 
 #[derive(Debug, Serialize)]
@@ -65,6 +75,13 @@ struct Partition {
     counts: Counts,
     start_offset: u64,
     dead_letter_error: Option<String>,
+    set_aside_records: Vec<SetAside>,
+}
+
+#[derive(Debug, Serialize)]
+struct SetAside {
+    offset: u64,
+    reason: String,
 }
 
 const LISTED_COLUMNS: &[Column] = &[
@@ -85,6 +102,8 @@ const PARTITION_COLUMNS: &[Column] = &[
     Column::number("OLDEST-SECONDS"),
     Column::number("START"),
 ];
+
+const DROP_COLUMNS: &[Column] = &[Column::text("DROPPED"), Column::number("RECORDS")];
 
 pub(super) async fn list(globals: &Globals, client: &Client) -> Result<(), Failure> {
     let describe = |summary: QueueSummary| async move {
@@ -121,6 +140,9 @@ pub(super) async fn describe(globals: &Globals, queue: &Queue) -> Result<(), Fai
         counts: Counts::of(std::slice::from_ref(progress)),
         start_offset: progress.start.0,
         dead_letter_error: progress.dead_letter_error.clone(),
+        set_aside_records: (progress.set_aside.iter())
+            .map(|(offset, reason)| SetAside { offset: offset.0, reason: reason.clone() })
+            .collect(),
     };
     let described = Described {
         definition: description.summary.into(),
@@ -139,7 +161,29 @@ impl Described {
         let mut page = Page::new()
             .properties(self.definition.properties())
             .table(PARTITION_COLUMNS, self.partitions.iter().map(row));
-        for Partition { partition, dead_letter_error, .. } in &self.partitions {
+        let Counts { ready, ready_min, dropped, misplaced, .. } = &self.counts;
+        if !dropped.is_empty() {
+            page = page.table(DROP_COLUMNS, dropped.iter().map(drop_cells));
+        }
+        if ready_min < ready {
+            page = page.sentence(format!(
+                "READY is an estimate: {ready_min} to {ready} records wait, and the other offsets can \
+                 be transaction markers or aborted, delayed or compacted records"
+            ));
+        }
+        if *misplaced > 0 {
+            page = page.sentence(format!(
+                "warning: {} arrived in another partition than their key's, and can overtake others: \
+                 give all producers the murmur2 partitioner",
+                plural(*misplaced, "record")
+            ));
+        }
+        for Partition { partition, dead_letter_error, set_aside_records, .. } in &self.partitions {
+            for SetAside { offset, reason } in set_aside_records {
+                let line =
+                    format!("offset {offset} of partition {partition} is set aside: {reason}");
+                page = page.verdict(false, line);
+            }
             if let Some(error) = dead_letter_error {
                 page = page.verdict(
                     false,
@@ -151,12 +195,25 @@ impl Described {
     }
 }
 
+fn drop_cells((reason, records): (&String, &u64)) -> Vec<String> {
+    let is_estimate = DropReason::from_name(reason).is_some_and(DropReason::is_estimated);
+    vec![reason.clone(), format!("{}{records}", if is_estimate { "up to " } else { "" })]
+}
+
 impl Counts {
     fn of(partitions: &[QueueProgress]) -> Self {
         let sum = |count: fn(&QueueProgress) -> u64| partitions.iter().map(count).sum();
         let oldest = partitions.iter().filter_map(|it| it.oldest).min();
+        let mut dropped = BTreeMap::new();
+        for (reason, records) in partitions.iter().flat_map(|partition| &partition.drops) {
+            *dropped.entry(reason.clone()).or_default() += records;
+        }
         Self {
+            dropped,
+            set_aside: sum(|it| it.set_aside_count),
+            misplaced: sum(|it| it.misplaced),
             ready: sum(|it| it.ready),
+            ready_min: sum(|it| it.ready_min),
             leased: sum(|it| it.leased),
             delayed: sum(|it| it.delayed),
             dying: sum(|it| it.dying),
@@ -175,8 +232,12 @@ impl Counts {
 }
 
 impl Definition {
-    pub(super) fn properties(&self) -> [(&'static str, String); 11] {
+    pub(super) fn properties(&self) -> [(&'static str, String); 12] {
         let millis = |ms: Option<u128>| or_dash(ms.map(|ms| format!("{ms} ms")));
+        let protected = match &self.unprotected_reason {
+            Some(reason) => format!("no, it can lose unfinished records: {reason}"),
+            None => "yes".to_owned(),
+        };
         [
             ("queue", self.queue.clone()),
             ("topic", self.topic.clone()),
@@ -189,6 +250,7 @@ impl Definition {
             ("TTL", millis(self.ttl_ms)),
             ("dead-letter queue", or_dash(self.dead_letter_queue.as_ref())),
             ("deduplication window", millis(self.dedup_window_ms)),
+            ("protected", protected),
         ]
     }
 }
@@ -203,6 +265,7 @@ impl From<QueueSummary> for Definition {
             group: summary.group,
             partition_count: summary.partitions,
             owns_topic: summary.owns_topic,
+            unprotected_reason: summary.unprotected_reason,
             lease_ms: settings.lease.as_millis(),
             delivery_limit: settings.delivery_limit,
             backoff_min_ms: settings.backoff_min.as_millis(),

@@ -3,10 +3,12 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
+use tidelog_client::queue::QueueSummary;
 
 use super::args::DeleteArgs;
 use super::load::describe_with_offsets;
 use super::view::TopicView;
+use crate::commands::queue::label;
 use crate::connection::connect;
 use crate::terminal::{Column, Failure, Globals, Outcomes, confirm, plural};
 
@@ -39,7 +41,10 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
     if found.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    confirm(globals, &consequence(&found))?;
+    // A broker of the first release has no queues, and cannot list them.
+    let queues =
+        if globals.yes { Vec::new() } else { client.list_queues().await.unwrap_or_default() };
+    confirm(globals, &consequence(&found, &queues))?;
     let mut outcomes = Outcomes::default();
     let mut deleted = Vec::new();
     for (name, result) in client.admin().delete_topics(names).await? {
@@ -49,10 +54,17 @@ pub(super) async fn run(globals: &Globals, args: &DeleteArgs) -> Result<ExitCode
     outcomes.finish()
 }
 
-fn consequence(found: &[TopicView]) -> String {
+fn consequence(found: &[TopicView], queues: &[QueueSummary]) -> String {
     let one = |topic: &TopicView| {
         let partitions = plural(topic.partitions.len() as u64, "partition");
-        format!("{} ({partitions}, {})", topic.name, topic.records())
+        let own = queues.iter().filter(|queue| queue.topic.as_str() == topic.name.as_str());
+        let queues = match &Vec::from_iter(own.map(|queue| label(&queue.name, &queue.namespace)))[..]
+        {
+            [] => String::new(),
+            [one] => format!(" with its queue {one}"),
+            all => format!(" with its queues {}", all.join(", ")),
+        };
+        format!("{} ({partitions}, {}){queues}", topic.name, topic.records())
     };
     let all: Vec<String> = found.iter().map(one).collect();
     format!("this permanently deletes {}", all.join(", "))
