@@ -28,6 +28,8 @@ use tower::Service;
 
 use tidelog_core::{Budget, Core, Reservation, Session, exhausted, limits};
 
+use super::lists::ListGuard;
+
 /// The gRPC methods that take a stream of requests. Their clients may stay idle between messages.
 /// For all other methods, the client must send one message and then end the request.
 const STREAMS: [&str; 5] = ["Produce", "Fetch", "Subscribe", "Work", "ServerReflectionInfo"];
@@ -77,7 +79,9 @@ where
         let method = request.uri().path().rsplit('/').next().unwrap_or_default();
         let streams = STREAMS.contains(&method);
         let memory = (!streams).then(|| received.empty());
-        let request = request.map(|body| Body::new(RequestBody::new(body, received, streams)));
+        let lists = ListGuard::new(request.uri().path());
+        let request =
+            request.map(|body| Body::new(RequestBody::new(body, received, streams, lists)));
         let response = self.inner.call(request);
         Box::pin(async move {
             let mut response = response.await?;
@@ -102,6 +106,7 @@ struct RequestBody {
     body: Body,
     streams: bool,
     cursor: Cursor,
+    lists: ListGuard,
     memory: Reservation,
     /// The timer that fails the request if the rest of a partly received message arrives too late.
     timeout: Option<Pin<Box<Sleep>>>,
@@ -109,13 +114,21 @@ struct RequestBody {
 }
 
 impl RequestBody {
-    fn new(body: Body, budget: Arc<Budget>, streams: bool) -> Self {
+    fn new(body: Body, budget: Arc<Budget>, streams: bool, lists: ListGuard) -> Self {
         let memory = budget.empty();
-        Self { body, streams, cursor: Cursor::default(), memory, timeout: None, rejected: false }
+        Self {
+            body,
+            streams,
+            cursor: Cursor::default(),
+            lists,
+            memory,
+            timeout: None,
+            rejected: false,
+        }
     }
 
     fn reserve(&mut self, bytes: &[u8]) -> Result<(), Status> {
-        let whole = self.cursor.advance(bytes);
+        let whole = self.cursor.advance(bytes, &mut self.lists)?;
         if whole && self.streams {
             self.timeout = None;
         }
@@ -187,8 +200,8 @@ struct Cursor {
 }
 
 impl Cursor {
-    /// Advances over `bytes`. Returns whether they completed a message.
-    fn advance(&mut self, mut bytes: &[u8]) -> bool {
+    /// Advances over `bytes`, and shows the messages to `lists`. Returns whether one was completed.
+    fn advance(&mut self, mut bytes: &[u8], lists: &mut ListGuard) -> Result<bool, Error> {
         let mut completed = false;
         while !bytes.is_empty() {
             if self.pending < HEAD_BYTES {
@@ -197,6 +210,7 @@ impl Cursor {
                 bytes = &bytes[1..];
             } else {
                 let step = bytes.len().min(self.left());
+                lists.add(&bytes[..step], self.length())?;
                 self.pending += step;
                 bytes = &bytes[step..];
             }
@@ -205,13 +219,17 @@ impl Cursor {
                 completed = true;
             }
         }
-        completed
+        Ok(completed)
     }
 
     /// The bytes still missing from the current message. Its header must be complete.
     fn left(&self) -> usize {
+        (self.length() + HEAD_BYTES).saturating_sub(self.pending)
+    }
+
+    fn length(&self) -> usize {
         let [_, length @ ..] = self.head;
-        (u32::from_be_bytes(length) as usize + HEAD_BYTES).saturating_sub(self.pending)
+        u32::from_be_bytes(length) as usize
     }
 }
 
@@ -332,7 +350,7 @@ mod tests {
 
     fn request_body(pieces: &[&[u8]], budget: &Arc<Budget>) -> RequestBody {
         let pieces = pieces.iter().map(|piece| piece.to_vec()).collect();
-        RequestBody::new(Body::new(Pieces(pieces)), Arc::clone(budget), true)
+        RequestBody::new(Body::new(Pieces(pieces)), Arc::clone(budget), true, ListGuard::new(""))
     }
 
     async fn next(body: &mut RequestBody) -> Result<usize, Status> {

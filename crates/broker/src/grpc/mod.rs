@@ -11,6 +11,7 @@ mod fetch;
 mod health;
 mod lanes;
 mod lifecycle;
+mod lists;
 mod produce;
 mod services;
 

@@ -182,7 +182,8 @@ impl Keys {
             (topic.to_string(), self.partition.map(|it| it.0), timeout_ms);
         if request.id.is_empty() {
             let entropy = &self.cluster.environment().entropy;
-            request.id = format!("{:016x}{:016x}", entropy.next(), entropy.next());
+            // With this prefix, a queue's consumer that copies the id does not make a duplicate.
+            request.id = format!("tidelog/{:016x}{:016x}", entropy.next(), entropy.next());
         }
         let attempts = AtomicU32::new(0);
         let attempt = |channel| {

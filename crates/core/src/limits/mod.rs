@@ -306,6 +306,9 @@ pub const SCHEMA_DEPENDENCY_BYTES_MAX: usize = 2 << 20;
 /// The most bytes of schema text that a broker keeps parsed.
 pub const PARSED_SCHEMA_BYTES_MAX: usize = 8 << 20;
 
+/// The most elements in all lists of a gRPC request message.
+pub const GRPC_ELEMENTS_MAX: usize = 1_000_000;
+
 /// The most values in the JSON of an SQS request. Each takes far more memory once it is parsed.
 pub const SQS_VALUES_MAX: usize = 10_000;
 

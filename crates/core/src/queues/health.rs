@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tidelog_state::queue::ENTRIES_PER_QUEUE_MAX;
 use tidelog_types::queue::DropReason;
 
 use super::leader::QueueStatus;
@@ -23,7 +24,15 @@ pub(crate) fn warnings(core: &Core) -> Vec<String> {
 fn set_aside(status: &QueueStatus) -> Option<String> {
     let first = status.progress.set_aside.first()?;
     let (count, offset, reason) = (status.progress.set_aside_count, first.offset, &first.reason);
-    Some(line(status, &format!("has set aside {count} record(s), first offset {offset}: {reason}")))
+    let blocks = if count >= ENTRIES_PER_QUEUE_MAX as u64 {
+        ", which fill its table and block it"
+    } else {
+        ""
+    };
+    Some(line(
+        status,
+        &format!("has set aside {count} record(s){blocks}, first offset {offset}: {reason}"),
+    ))
 }
 
 fn recent(status: &QueueStatus) -> impl Iterator<Item = String> {

@@ -91,8 +91,33 @@ impl Machine {
         if conflicts(&after) && !conflicts(before) {
             return Err(invalid_config(COMPACTS_PROTECTED.to_owned()));
         }
+        topic.map_or(Ok(()), |topic| self.admit_key_hash(topic, before, &after))?;
         let lags = |topic| CompactionLags::resolve(&self.configs, topic);
         lags(before).check_change_to(lags(&after)).map_err(invalid_config)
+    }
+
+    /// Another hash moves keys and ids to other partitions. An ordered queue's topic may still get
+    /// its first hash, which names what its producers already use.
+    fn admit_key_hash(
+        &self,
+        topic: TopicId,
+        before: &ConfigOverrides,
+        after: &ConfigOverrides,
+    ) -> Result<(), Rejection> {
+        let moves_keys = before.key_hash().unwrap_or_default()
+            != after.key_hash().unwrap_or_default()
+            && self.topic(topic).is_some_and(|topic| topic.partitions.len() > 1);
+        let dependent = self.queues.on_topic(topic).find(|queue| {
+            queue.settings.dedup_window_ms.is_some()
+                || (queue.settings.ordered && before.key_hash().is_some())
+        });
+        match dependent.filter(|_| moves_keys) {
+            Some(queue) => Err(invalid_config(format!(
+                "cannot change key.hash: queue {} needs each key to stay in its partition",
+                queue.name
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Whether a topic with these defaults and configs is both protected and compacted.

@@ -52,9 +52,10 @@ impl Backlog {
         self.restart(Boundary::new(offset, []), self.table.history.replay);
     }
 
-    /// Like [`Backlog::seek`], for the records after `boundary`.
+    /// Like [`Backlog::seek`], for the records after `boundary`. The count of skipped records
+    /// includes those of the open transactions, so it is an upper bound.
     pub fn seek_to(&mut self, boundary: Boundary, replay: Replay) {
-        self.seek(boundary.start());
+        self.seek(boundary.end);
         self.restart(boundary, replay);
     }
 

@@ -28,13 +28,15 @@ const IMPORT_OVERRIDES: [(&str, &str); 5] = [
 /// Config overrides that lift the topic's limits on timestamps, writers and contents during an
 /// import. Older clusters don't have these configs and would reject them. So each override is used
 /// only if its config appears in the backup or in the cluster's defaults.
-const LIFTED_LIMITS: [(&str, &str); 8] = [
+const LIFTED_LIMITS: [(&str, &str); 9] = [
     ("message.timestamp.after.max.ms", "9223372036854775807"),
     ("message.timestamp.before.max.ms", "9223372036854775807"),
     // The records bring their versions in a header.
     ("key.versions", "false"),
     ("key.partition.delimiter", ""),
     ("key.hash", "any"),
+    // It limits the size of records, and the backup may hold older, larger ones.
+    ("queue.protection", "false"),
     ("key.schema.validation", "none"),
     ("value.schema.validation", "none"),
     ("record.format", "any"),
@@ -136,6 +138,17 @@ pub(super) async fn create(import: &Import<'_>) -> Result<(), Failure> {
             "check whether the topic exists before retrying: tidelog topic describe {name}"
         );
         created.map_err(|error| Failure::from(error).next_step(advice))?;
+    }
+    Ok(())
+}
+
+/// Applies the file's configs that its queues depend on. They must be set before the queues exist.
+pub(super) async fn prepare_for_queues(import: &Import<'_>) -> Result<(), Failure> {
+    let mut configs = accepted(&import.contents.head.configs);
+    configs.retain(|key, _| ["key.hash", "queue.protection"].contains(&key.as_str()));
+    if !configs.is_empty() {
+        let changes = Vec::from_iter(configs.into_iter().map(|(key, value)| (key, Some(value))));
+        import.client.admin().alter_configs(import.topic, changes).await?;
     }
     Ok(())
 }

@@ -149,6 +149,7 @@ impl Import<'_> {
         self.compare().await?;
         groups::commit(client, topic, groups, args.overwrite_groups).await?;
         // The queues must know their unfinished records before retention is turned on again.
+        destination::prepare_for_queues(self).await?;
         let queues = self.restore_queues().await?;
         destination::complete(self).await.map(|()| queues)
     }

@@ -58,6 +58,13 @@ async fn append_here(
         let message = format!("record {index} has no key, but topic {} needs one", request.topic);
         return Err(Error::new(ErrorCode::InvalidRecord, message));
     }
+    // In the gate, a misplaced key would fail the appends that share its batch.
+    for key in records().filter_map(|record| record.key.as_ref()) {
+        if let Some(own) = rules.placement.and_then(|placement| placement.other_partition(key)) {
+            let message = format!("key {} belongs in partition {own}, by key.hash", quoted(key));
+            return Err(Error::new(ErrorCode::InvalidRecord, message));
+        }
+    }
     let memory = core.in_flight.reserve(bytes).ok_or_else(|| {
         exhausted("too many bytes in flight for the broker (limits.in_flight_bytes): retry later")
     })?;

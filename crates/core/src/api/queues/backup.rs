@@ -13,11 +13,9 @@ use super::saved::{SavedExchange, SavedQueue};
 use super::{Access, NewQueue, QueueHandle};
 use crate::api::at_most;
 use crate::api::groups::group_name;
-use crate::auth::Resource;
+use crate::auth::{self, Resource};
 use crate::cluster::rejected;
-use crate::queues::{
-    Binding, DeadLetterTarget, Destination, Exchange, Queue, Start, exchange_resource,
-};
+use crate::queues::{Binding, Destination, Exchange, Queue, Start, exchange_resource};
 use crate::security::audit::changes::Change;
 use crate::{Error, Session, invalid};
 
@@ -45,9 +43,13 @@ pub(in crate::api) async fn export(
         let resource = exchange_resource(&queue.name.sibling(&exchange.name));
         session.may_describe(Resource::Topic(&resource))
     });
+    let mut saved = SavedQueue::of(queue, exchanges);
+    saved
+        .delegator
+        .take_if(|_| !session.is_allowed(auth::Operation::Read, Resource::Topic(handle.topic())));
     Ok(v1::ExportQueueResponse {
-        hidden_exchanges: (count - exchanges.len()) as u32,
-        definition: SavedQueue::of(queue, exchanges).to_json(),
+        hidden_exchanges: (count - saved.exchanges.len()) as u32,
+        definition: saved.to_json(),
         checkpoint: Some(checkpoint),
     })
 }
@@ -73,6 +75,11 @@ pub(in crate::api) async fn import(
     queues.authorize(Access::Work, &new.topic, new.group.as_str(), false)?;
     session.core.cluster()?.find_fresh(&new.topic, request.partition, "").await?;
     require_level(session)?;
+    // A file can name any user, so only a caller who could grant that user anything may restore it.
+    new.delegator = saved.delegator().filter(|delegator| {
+        session.as_delegator().is_none_or(|caller| caller.user != delegator.user)
+            && session.authorize_strictly(auth::Operation::Alter).is_ok()
+    });
     let handle = queues.declare(&new).await?;
     if handle.topic() != new.topic {
         let message = format!("queue {} already exists on another topic", new.name);
@@ -103,8 +110,10 @@ fn check_checkpoint(checkpoint: &v1::QueueCheckpoint) -> Result<(), Error> {
     }
 }
 
-/// The exchanges from which a record can reach `queue`, each with the bindings on that way, and the
-/// queue's dead-letter exchange.
+/// The exchanges from which a record can reach `queue`, each with the bindings on that way.
+///
+/// The dead-letter exchange belongs to the backups of the queues that it leads to. Restored without
+/// its bindings, it would drop the dead letters.
 fn exchanges_of(queue: &Queue, all: &BTreeMap<&str, &Exchange>) -> Vec<SavedExchange> {
     let leads_on = |binding: &Binding, found: &BTreeSet<&str>| match &binding.destination {
         Destination::Exchange(name) => found.contains(name.as_str()),
@@ -124,9 +133,7 @@ fn exchanges_of(queue: &Queue, all: &BTreeMap<&str, &Exchange>) -> Vec<SavedExch
             break;
         }
     }
-    let is_dead_letter_exchange = |name: &str| matches!(&queue.settings.dead_letter, DeadLetterTarget::Exchange(target, _) if target == name);
-    let saved =
-        all.iter().filter(|(name, _)| found.contains(*name) || is_dead_letter_exchange(name));
+    let saved = all.iter().filter(|(name, _)| found.contains(*name));
     let save = |(name, exchange): (&&str, &&Exchange)| {
         let bindings = exchange.bindings.iter().filter(|binding| leads_on(binding, &found));
         SavedExchange::of(name, exchange, bindings)

@@ -48,6 +48,8 @@ pub struct NewQueue {
     pub(super) is_start_chosen: bool,
     /// Whether a backup says that the topic was created for the queue.
     pub(super) owned_its_topic: bool,
+    /// The user who chose the dead-letter target, if that is not the caller.
+    pub(super) delegator: Option<Delegator>,
 }
 
 impl NewQueue {
@@ -66,6 +68,7 @@ impl NewQueue {
             group,
             is_start_chosen: false,
             owned_its_topic: false,
+            delegator: None,
         }
     }
 }
@@ -138,7 +141,7 @@ impl Queues {
         let mut queue = Queue::new(new.name.clone(), topic, new.group.clone());
         (queue.start, queue.settings) = (new.start, new.settings.clone());
         queue.owner = self.connection.as_ref().filter(|_| new.is_exclusive).map(|it| it.owner);
-        queue.delegator = self.delegator(&machine, &new.settings);
+        queue.delegator = new.delegator.clone().or_else(|| self.delegator(&machine, &new.settings));
         if new_topic.is_none() && machine.feature_level() >= FeatureLevel::PROTECTION {
             self.adopt_topic(&machine, new, &mut queue);
         }

@@ -1,8 +1,10 @@
 //! The JSON form of a queue's definition in a backup. Later releases must keep reading it.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use tidelog_state::queue::Delegator;
 
 use crate::queues::{
     Binding, DeadLetterTarget, Destination, Exchange, ExchangeKind, HeaderMatch, Overflow, Queue,
@@ -31,7 +33,16 @@ pub(super) struct SavedQueue {
     expires_ms: Option<u64>,
     read_committed: bool,
     attributes: BTreeMap<String, String>,
+    pub(super) delegator: Option<SavedUser>,
     pub(super) exchanges: Vec<SavedExchange>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedUser {
+    user: String,
+    groups: Vec<String>,
+    host: Option<IpAddr>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -99,8 +110,19 @@ impl SavedQueue {
             expires_ms: settings.expires_ms,
             read_committed: settings.read_committed,
             attributes: settings.attributes,
+            delegator: (queue.delegator.clone())
+                .map(|Delegator { user, groups, host, .. }| SavedUser { user, groups, host }),
             exchanges,
         }
+    }
+
+    pub(super) fn delegator(&self) -> Option<Delegator> {
+        let SavedUser { user, groups, host } = self.delegator.clone()?;
+        let mut delegator = Delegator::default();
+        delegator.user = user;
+        delegator.groups = groups;
+        delegator.host = host;
+        Some(delegator)
     }
 
     pub(super) fn to_json(&self) -> String {

@@ -124,6 +124,7 @@ pub(super) fn rows() -> Vec<Row> {
             time(HANDSHAKE_TIMEOUT),
             "the connection is closed",
         ),
+        row("list elements in a gRPC request", GRPC_ELEMENTS_MAX.to_string(), "`INVALID_REQUEST`"),
         row("time to receive a complete message", time(MESSAGE_TIMEOUT), "`REQUEST_TIMED_OUT`"),
         row("idle time of a connection", time(KEEPALIVE_INTERVAL), "a keepalive ping is sent"),
         row("time to answer a keepalive ping", time(KEEPALIVE_TIMEOUT), "the connection is closed"),

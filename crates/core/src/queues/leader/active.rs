@@ -151,8 +151,10 @@ impl ActiveQueue {
                 Err(error) => Body::Ready(Err(error)),
             },
             Operation::Export(_) => {
-                let progress = self.checkpoint().encode_to_vec().into();
-                Body::Ready(Ok(DispatchResponse { progress, ..DispatchResponse::default() }))
+                Body::Ready(self.checkpoint(cx).await.map(|checkpoint| DispatchResponse {
+                    progress: checkpoint.encode_to_vec().into(),
+                    ..results(Vec::new())
+                }))
             }
             Operation::Restore(checkpoint) => done(self.restore(cx, &checkpoint).await),
             Operation::AppendUnique(_) => unreachable!("`execute` passes this to the gate"),

@@ -8,7 +8,7 @@ use tidelog_proto::v1::{BoundaryTransaction, QueueBoundary};
 use tidelog_raft::ReadPause;
 use tidelog_state::queue::Boundary;
 use tidelog_types::batch::BatchKind;
-use tidelog_types::{Offset, ProducerId};
+use tidelog_types::{FeatureLevel, Offset, ProducerId};
 
 use super::Context;
 use crate::Error;
@@ -32,7 +32,7 @@ impl Context {
             let transactions = self.partition.transactions();
             let end = self.partition.watermarks().progress.high_watermark;
             if std::sync::Arc::ptr_eq(&transactions, &self.partition.transactions()) {
-                let open = transactions.open().iter().filter(|_| queue.settings.read_committed);
+                let open = transactions.open().iter().filter(|_| self.keeps_whole(queue));
                 return Boundary::new(end, open.map(|(producer, open)| (*producer, open.first)));
             }
         }
@@ -48,7 +48,7 @@ impl Context {
         let at_end = self.end_boundary(queue);
         let log_start = self.partition.watermarks().progress.log_start;
         let mut open = BTreeMap::new();
-        if queue.settings.read_committed
+        if self.keeps_whole(queue)
             && (log_start.next()..at_end.end).contains(&offset)
             && self.partition.has_had_transactions().await.map_err(|err| read_error(&err))?
         {
@@ -58,6 +58,13 @@ impl Context {
         open.extend(at_end.open.into_iter().filter(|(_, first)| *first < offset));
         let kept = open.into_iter().map(|(producer, first)| (producer, first.max(log_start)));
         Ok(Boundary::new(offset, kept))
+    }
+
+    /// Whether a queue keeps transactions whole. Below the feature level, its boundary would not
+    /// survive a failover, and the records that it had skipped would return.
+    fn keeps_whole(&self, queue: &Queue) -> bool {
+        queue.settings.read_committed
+            && self.cluster.machine().feature_level() >= FeatureLevel::PROTECTION
     }
 
     /// An offset before which no transaction has begun that is still open at `offset`.

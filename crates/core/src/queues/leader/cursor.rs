@@ -119,10 +119,13 @@ impl ActiveQueue {
 
     /// Moves the cursor to `end`, and counts the records on the way that compaction has removed.
     fn skip_gap(&mut self, cx: &Context, end: Offset) {
-        let table = self.backlog.table();
-        let start =
-            table.cursor.max(table.history.start.end).max(table.history.replay.compacted_end);
-        if start < end && start < cx.partition.watermarks().progress.compaction.to {
+        let (table, compacted_end) =
+            (self.backlog.table(), cx.partition.watermarks().progress.compaction.to);
+        // After another compaction, the gaps that the queue started with cannot be told from new ones.
+        let known_gaps =
+            Some(table.history.replay.compacted_end).filter(|end| *end == compacted_end);
+        let start = table.cursor.max(table.history.start.end).max(known_gaps.unwrap_or_default());
+        if start < end && start < compacted_end {
             self.backlog.count_drops(DropReason::Compacted, self.records.compacted_in(start..end));
         }
         self.backlog.skip_to(end);

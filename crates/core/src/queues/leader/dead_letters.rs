@@ -13,6 +13,7 @@ use tidelog_state::queue::{DeathReason, Entry, EntryState};
 use tidelog_types::{ErrorCode, Offset, PartitionId, Timestamp, queue};
 
 use super::Context;
+use crate::auth::{Operation, Resource};
 use crate::config::AuthorizationMode;
 use crate::partition::{Permit, Route};
 use crate::queues::headers::HISTORY;
@@ -90,7 +91,11 @@ async fn send(
                 // Without its ACLs, a restarted broker would take every write for denied.
                 cx.core.security_tables()?;
             }
-            Permit::obtain(&cx.core.delegated_session(delegator), topic, route)?
+            let session = cx.core.delegated_session(delegator);
+            // A dead letter is a copy, so it is also a read of its own topic.
+            let source = machine.topic(from.topic).ok_or_else(deleted)?.name.as_str();
+            session.refuse_if_denied(Operation::Read, Resource::Topic(source))?;
+            Permit::obtain(&session, topic, route)?
         }
         None => Permit::obtain(&cx.core.own_session(), topic, Route::Delegated)?,
     };

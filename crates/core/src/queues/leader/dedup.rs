@@ -11,14 +11,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{DispatchResponse, InspectOperation, Record};
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, RaftGroupId, Term, Timestamp, queue};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::unstable_ids::UnstableIds;
 use super::{Context, Job, Reply};
-use crate::api::position::{fresh_view, wait_until_readable};
+use crate::api::position::{fresh_view, resolve, wait_until_readable};
 use crate::queues::{QueueId, deleted, header, interrupted, is_made_up};
 use crate::{Core, Error, index, invalid, limits, partition};
 
@@ -93,7 +95,11 @@ impl Gate {
         let ids = Vec::from_iter(records.iter().map(id));
         let since = now.saturating_sub(Duration::from_millis(window_ms));
         let (term, end) = self.decided_end(cx).await?;
-        let found = self.find(cx, ids.clone(), since, end).await?;
+        let mut found = self.find(cx, ids.clone(), since, end).await?;
+        if found.iter().any(Option::is_some) {
+            let start = window_start(cx, queue.id, since).await?;
+            found.iter_mut().for_each(|offset| _ = offset.take_if(|offset| *offset < start));
+        }
         // For each record: the offset of its id, or the position of its id in the new batch.
         let (mut places, mut new, mut new_ids) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (record, found) in records.into_iter().zip(found) {
@@ -148,6 +154,17 @@ impl Gate {
         let end = cx.partition.watermarks().progress.high_watermark;
         wait_until_readable(&cx.partition, end).await.map(|()| (term, end))
     }
+}
+
+/// An offset below which all ids are older than `since`, whatever the index says. An import appends
+/// records again, so only their timestamps tell when they were sent.
+async fn window_start(cx: &Context, queue: QueueId, since: Timestamp) -> Result<Offset, Error> {
+    let tables = cx.partition.queue_tables().await.map_err(|_| interrupted())?;
+    let imported_end = tables.all().get(&queue).map(|table| table.history.replay.imported_end);
+    drop(tables);
+    let Some(end) = imported_end.filter(|end| *end > Offset::ZERO) else { return Ok(Offset::ZERO) };
+    let (view, spec) = (cx.partition.watermarks(), Spec::TimeMs(since.0.max(0)));
+    Ok(resolve(&cx.partition, view, &spec, Isolation::ReadUncommitted).await?.min(end))
 }
 
 /// Appends records whose ids were looked up in `term`.

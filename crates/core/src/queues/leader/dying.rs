@@ -214,7 +214,10 @@ impl ActiveQueue {
             let record = record.filter(|record| {
                 let own = record.decode().ok().map(|record| digest(&record));
                 let has_entry = self.backlog.table().entries.contains_key(&offset);
+                // A seek can leave the cursor before a record that it has skipped.
+                let is_reachable = offset < self.backlog.table().cursor || self.includes(record);
                 (own.is_some_and(|own| letters.digests.get(index) == Some(&own)) || trusts)
+                    && is_reachable
                     && (has_entry || self.has_room())
             });
             if let Some(record) = &record {
@@ -229,11 +232,14 @@ impl ActiveQueue {
         Ok(revived)
     }
 
-    /// Finishes the records below `end` that can never be delivered, and returns their number.
+    /// Finishes the records below `end` that can never be delivered, and returns their number. If
+    /// the table is full, it finishes all that are set aside, because they then block the queue.
     pub(super) fn purge_undeliverable(&mut self, end: Offset) -> u64 {
         self.forget_finished_letters();
-        let mut count = 0;
-        for (offset, _) in self.dying.failed.range(..end).filter(|(_, it)| it.is_undeliverable) {
+        let (mut count, is_full) = (0, !self.has_room());
+        let is_purged =
+            |failed: &Failed| failed.is_undeliverable || (is_full && failed.reason.is_some());
+        for (offset, _) in self.dying.failed.range(..end).filter(|(_, failed)| is_purged(failed)) {
             self.backlog.drop_record(*offset, DropReason::Purged);
             count += 1;
         }

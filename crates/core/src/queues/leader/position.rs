@@ -5,12 +5,13 @@ use std::sync::Arc;
 use prost::Message;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{OffsetSpec, QueueCheckpoint, UnfinishedRecord};
-use tidelog_state::queue::{Backlog, Boundary, EntryState, Replay};
+use tidelog_state::queue::{Backlog, Boundary, ENTRIES_PER_QUEUE_MAX, EntryState, Replay};
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, Timestamp};
 
 use super::Context;
 use super::active::ActiveQueue;
+use super::records::Next;
 use crate::api::position::resolve;
 use crate::queues::{Queue, Start};
 use crate::{Error, invalid};
@@ -82,7 +83,7 @@ impl ActiveQueue {
         purged
     }
 
-    pub(super) fn checkpoint(&self) -> QueueCheckpoint {
+    pub(super) async fn checkpoint(&mut self, cx: &Context) -> Result<QueueCheckpoint, Error> {
         let table = self.backlog.table();
         let unfinished = table.entries.iter().map(|(offset, entry)| UnfinishedRecord {
             offset: offset.to_wire(),
@@ -94,7 +95,25 @@ impl ActiveQueue {
                 None
             },
         });
-        QueueCheckpoint { next_offset: table.cursor.to_wire(), unfinished: unfinished.collect() }
+        let mut unfinished = Vec::from_iter(unfinished);
+        // Up to the end of the last purge or seek, only the transactions that were open are unfinished.
+        let (mut next, skipped_end) = (table.cursor, table.history.start.end);
+        while next < skipped_end && unfinished.len() < ENTRIES_PER_QUEUE_MAX {
+            next = match self.records.next(cx, next).await? {
+                Next::Record(record) if record.info.offset >= skipped_end => skipped_end,
+                Next::Record(record) => {
+                    unfinished.extend(self.includes(&record).then(|| UnfinishedRecord {
+                        offset: record.info.offset.to_wire(),
+                        due_time_ms: record.info.due.map(|due| due.0),
+                        ..UnfinishedRecord::default()
+                    }));
+                    record.info.offset.next()
+                }
+                Next::GapUntil(end) => end,
+                Next::End => break,
+            };
+        }
+        Ok(QueueCheckpoint { next_offset: next.to_wire(), unfinished })
     }
 
     /// Replaces the progress with a checkpoint from a backup. If a read fails, nothing changes.

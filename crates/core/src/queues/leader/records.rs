@@ -33,7 +33,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Records {
     read_committed: bool,
     is_ordered: bool,
-    imported_end: Offset,
     /// The most recently used chunk is first.
     chunks: VecDeque<Chunk>,
     used_at: Instant,
@@ -67,7 +66,6 @@ impl Records {
         Self {
             read_committed: settings.read_committed,
             is_ordered: settings.ordered,
-            imported_end: backlog.table().history.replay.imported_end,
             chunks: VecDeque::new(),
             used_at: Instant::now(),
             exhausted_at: None,
@@ -193,7 +191,6 @@ impl Records {
         let topic = machine.topic(group.topic).filter(|_| self.is_ordered);
         let decoder = Decoder {
             now: cx.core.now(),
-            imported_end: self.imported_end,
             placement: topic.and_then(|topic| key_placement(topic, group.partition)),
             bytes_max: CACHE_BYTES_MAX,
         };

@@ -14,6 +14,10 @@ use tidelog_types::{Offset, ProducerId, Timestamp, canary, queue};
 use crate::limits;
 use crate::queues::{number_header, remove_header, set_header};
 
+/// A later due time is a mistake, such as a time in microseconds, and would block its key for ever.
+/// A produced record is not held to the limit of 30 days, because that would deliver it early.
+const DUE_AHEAD_MS_MAX: i64 = 10 * 365 * 24 * 60 * 60 * 1_000;
+
 /// A record of the log.
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
@@ -47,8 +51,6 @@ impl Stored {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Decoder {
     pub(super) now: Timestamp,
-    /// The end of the records that came from a backup.
-    pub(super) imported_end: Offset,
     pub(super) placement: Option<KeyPlacement>,
     /// The size at which decoding stops.
     pub(super) bytes_max: usize,
@@ -117,18 +119,19 @@ impl Decoder {
         if !origin.is_vouched {
             remove_header(&mut decoded, queue::VERIFIED_USER);
         }
-        // An import appends a record again, so only its timestamp tells when it was sent.
-        let is_imported = record.offset < self.imported_end;
-        let sent =
-            if is_imported { origin.appended.min(record.timestamp) } else { origin.appended };
-        self.resolve_delay(&mut decoded, sent);
+        self.resolve_delay(&mut decoded, origin.appended);
         info.due = number_header(&decoded, queue::DELIVER_AT).map(Timestamp);
+        let latest = origin.appended.0.saturating_add(DUE_AHEAD_MS_MAX);
+        let content = match info.due.take_if(|due| due.0 > latest) {
+            Some(_) => Err(format!("its {} is more than 10 years ahead", queue::DELIVER_AT).into()),
+            None => deliverable(&decoded),
+        };
         info.ttl_ms = number_header(&decoded, queue::TTL);
         Stored {
             info,
             transaction: origin.transaction,
             is_misplaced: other_partition.is_some(),
-            content: deliverable(&decoded),
+            content,
         }
     }
 
