@@ -1,6 +1,6 @@
 use std::io;
 
-use tidelog_types::batch::{Builder, Codec, NewRecord, SharedBatch};
+use tidelog_types::batch::{self, Builder, Codec, NewRecord, SharedBatch};
 use tidelog_types::transaction::AbortedSet;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, key, queue};
 
@@ -15,8 +15,11 @@ const START: Position =
 const NOW: Timestamp = Timestamp(1_000);
 const ALL: std::ops::Range<Offset> = Offset(0)..Offset(u64::MAX);
 
+/// Indexes a batch that was appended at the time of its first record.
 fn index(map: &MemoryMap, mut at: Position, builder: Builder) -> Option<Position> {
-    let batch = SharedBatch::new(builder.finish(Codec::Gzip, None).unwrap(), at.next, 1);
+    let bytes = builder.finish(Codec::Gzip, None).unwrap();
+    let first = batch::records(&bytes, usize::MAX).unwrap().next().unwrap().unwrap();
+    let batch = SharedBatch::new(bytes, at.next, 1).appended_at(first.timestamp);
     while at.next < batch.next_offset() {
         let keys = Some(AbortedSet::default());
         let selection = Selection { from: at.next, ids_since: Timestamp(0), now: NOW, keys };

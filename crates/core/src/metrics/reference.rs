@@ -57,6 +57,7 @@ fn names_follow_the_conventions_of_prometheus() {
             "listener",
             "version",
             "commit",
+            "reason",
             "result",
         ];
         assert!(labels.iter().all(|label| known.contains(label)), "{name}: {labels:?}");

@@ -30,8 +30,11 @@ impl Context {
             }
             _ => Boundary::new(log_start, []),
         };
+        // A leader may start a queue long after its creation, when a client first asks for it.
+        let mut replay = self.replay(Offset::ZERO);
+        replay.time = queue.created;
         let mut backlog = Backlog::start(queue, boundary.start());
-        backlog.restart(boundary, self.replay(Offset::ZERO));
+        backlog.restart(boundary, replay);
         Ok(backlog)
     }
 
