@@ -64,7 +64,25 @@ fn elsewhere(canary: Canary) -> Option<Test> {
         Canary::AbortedKeysCompact => {
             test("compaction_keeps_the_last_committed_record_of_each_key")
         }
+        // The simulated brokers enforce no ACLs.
+        Canary::DestinationNotAuthorized => {
+            let name = "a_denial_stops_the_dead_letters_of_the_user_who_chose_their_queue";
+            Some(Test { target: "--test=simulator", name })
+        }
         _ => None,
+    }
+}
+
+/// The flag that gives every seed the workload that a bug needs.
+fn focus(canary: Canary) -> &'static str {
+    match canary {
+        Canary::TtlFromProducerClock
+        | Canary::OffsetsCountedAsRecords
+        | Canary::ProtectionNeedsOwnership
+        | Canary::SetAsideBlocksKey
+        | Canary::RedriveTrustsHeaders
+        | Canary::MisplacedKeyAccepted => "--only-combined",
+        _ => "",
     }
 }
 
@@ -101,7 +119,7 @@ pub(crate) fn catch(canary: Canary, seconds: u64, jobs: usize) -> Option<Caught>
     let name = format!("{canary:?}");
     let caught = match elsewhere(canary) {
         Some(test) => caught_by_test(&name, test),
-        None => caught_by_seed(&name, seconds, jobs),
+        None => caught_by_seed(&name, focus(canary), seconds, jobs),
     };
     match &caught {
         Ok(Caught { by, seeds: None }) => eprintln!("{name:<24} {by:<48}  test"),
@@ -111,18 +129,19 @@ pub(crate) fn catch(canary: Canary, seconds: u64, jobs: usize) -> Option<Caught>
     caught.ok()
 }
 
-fn caught_by_seed(canary: &str, seconds: u64, jobs: usize) -> Result<Caught, String> {
+fn caught_by_seed(canary: &str, focus: &str, seconds: u64, jobs: usize) -> Result<Caught, String> {
     let unstarted = |err| format!("could not be started: {err}");
-    let first = first_caught(canary, seconds, jobs).map_err(unstarted)?;
+    let flags = format!("--canary={canary} {focus}");
+    let first = first_caught(&flags, seconds, jobs).map_err(unstarted)?;
     let (seed, by) = first.ok_or_else(|| format!("not caught in {SEEDS_MAX} seeds"))?;
-    if !range::start(seed, seconds, None).map_err(unstarted)?.status.success() {
+    if !range::start(seed, seconds, Some(focus)).map_err(unstarted)?.status.success() {
         return Err(format!("seed {seed} violates {by}, but does not hold without the bug either"));
     }
     Ok(Caught { by, seeds: Some(seed) })
 }
 
 /// Returns the first seed that violates an invariant outside [`WEAK`], and that invariant.
-fn first_caught(canary: &str, seconds: u64, jobs: usize) -> io::Result<Option<(u64, String)>> {
+fn first_caught(flags: &str, seconds: u64, jobs: usize) -> io::Result<Option<(u64, String)>> {
     let mut seeds = 1..=SEEDS_MAX;
     loop {
         let some: Vec<u64> = seeds.by_ref().take(jobs).collect();
@@ -130,10 +149,7 @@ fn first_caught(canary: &str, seconds: u64, jobs: usize) -> io::Result<Option<(u
             return Ok(None);
         }
         let ended = thread::scope(|scope| {
-            let run = |seed| {
-                scope
-                    .spawn(move || range::start(seed, seconds, Some(&format!("--canary={canary}"))))
-            };
+            let run = |seed| scope.spawn(move || range::start(seed, seconds, Some(flags)));
             let runs: Vec<_> = some.iter().map(|seed| run(*seed)).collect();
             runs.into_iter().map(|run| run.join().expect("it panics nowhere")).collect::<Vec<_>>()
         });

@@ -14,6 +14,9 @@ use crate::observer::Observer;
 use crate::rot;
 use crate::trace::Trace;
 
+/// The most that one fault moves a clock.
+pub(crate) const CLOCK_JUMP_MAX: Duration = Duration::from_secs(3 * 60 * 60);
+
 /// The maximum number of bits that one [`Kind::Decay`] fault flips.
 const DECAY_BITS_MAX: u64 = 12;
 
@@ -347,7 +350,7 @@ fn begin(
         }
         Kind::ClockJump => {
             // Some jumps exceed the clock skew that brokers tolerate.
-            let most = dice.pick(&[5 * 60_000, 5 * 60_000, 3 * 60 * 60_000]);
+            let most = dice.pick(&[5 * 60_000, 5 * 60_000, CLOCK_JUMP_MAX.as_millis() as u64]);
             machine.clock.jump(dice.within(0..2 * most) as i64 - most as i64);
         }
         Kind::TransferStorm => machine.storms.transfers.begin(),

@@ -98,6 +98,10 @@ pub(crate) struct Plan {
     pub(crate) keys: bool,
     /// Whether that topic is the main workload.
     pub(crate) has_only_keys: bool,
+    /// Whether there is a queue whose topic has transactions, retention and other features too.
+    pub(crate) combined: bool,
+    /// Whether that queue is the main workload.
+    pub(crate) has_only_combined: bool,
     /// The maximum pause between a producer's rounds.
     pub(crate) pause_ms_max: u64,
     /// The interval between liveness probes of a peer.
@@ -123,6 +127,7 @@ impl Plan {
     pub(crate) fn focus_on_queues(&mut self) {
         (self.groups, self.views, self.trims, self.transactions) = (false, false, false, false);
         (self.queues, self.keys, self.kafka) = (true, false, None);
+        self.combined = false;
         (self.producers, self.partitions, self.records_per_second) = (1, 1, 25);
     }
 
@@ -131,6 +136,13 @@ impl Plan {
         self.focus_on_queues();
         (self.queues, self.keys, self.records_per_second) = (false, true, 5);
         self.has_only_keys = true;
+    }
+
+    /// Keeps the cluster and the faults, but runs only the combined workload and a few plain records.
+    pub(crate) fn focus_on_combined(&mut self) {
+        self.focus_on_queues();
+        (self.queues, self.combined, self.records_per_second) = (false, true, 2);
+        self.has_only_combined = true;
     }
 
     /// Derives the plan for `seed` with a load of duration `length`. `calm` disables faults.
@@ -170,6 +182,8 @@ impl Plan {
             queues: Dice::new(seed, "queues").percent(40),
             keys: Dice::new(seed, "keys").percent(40),
             has_only_keys: false,
+            combined: Dice::new(seed, "combined").percent(25),
+            has_only_combined: false,
             latency_ms_max: dice.pick(&[2, 5, 20]),
             flush_ms_max: dice.pick(&[1, 5, 20]),
             heal,

@@ -175,7 +175,7 @@ fn run_one(seed: u64, seconds: u64, flag: Option<&str>) -> (End, Figures) {
 /// normally takes a second or two, but far longer on a busy machine.
 const SECONDS_MAX: &str = "3600";
 
-/// Runs one seed in its own process, optionally with one more command-line flag.
+/// Runs one seed in its own process, optionally with more flags, which spaces separate.
 pub(crate) fn start(seed: u64, seconds: u64, flag: Option<&str>) -> io::Result<Output> {
     // Time is simulated, so a low priority cannot affect the result.
     let mut command = Command::new("nice");
@@ -183,7 +183,7 @@ pub(crate) fn start(seed: u64, seconds: u64, flag: Option<&str>) -> io::Result<O
     // Use /proc, because a newer build may have replaced the executable on disk.
     command.args(["--signal=KILL", SECONDS_MAX, &format!("/proc/{}/exe", process::id())]);
     command.args(["--brief", "--seed", &seed.to_string(), "--seconds", &seconds.to_string()]);
-    command.args(flag);
+    command.args(flag.unwrap_or_default().split_whitespace());
     // Disable purging: the allocator's timer follows the simulated clock and would fire constantly.
     command.env("MIMALLOC_PURGE_DELAY", "-1");
     // Disable huge pages: zeroing them takes a third of this short process's run time.

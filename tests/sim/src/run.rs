@@ -46,8 +46,11 @@ struct Arguments {
     /// Like --only-queues, for conditional appends and reads by key
     #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues"])]
     only_keys: bool,
+    /// Like --only-queues, for a queue whose topic also has transactions, retention and more
+    #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys"])]
+    only_combined: bool,
     /// Fail unless each workload and scenario occurs in a seed that is not void
-    #[arg(long, requires = "seeds", conflicts_with_all = ["only_queues", "only_keys"])]
+    #[arg(long, requires = "seeds", conflicts_with_all = ["only_queues", "only_keys", "only_combined"])]
     every_workload: bool,
     /// Print the plan only on a violation, and omit network and disk operations from the trace
     #[arg(long, conflicts_with = "seeds")]
@@ -102,6 +105,7 @@ pub(crate) fn main() -> ExitCode {
 fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = arguments.only_queues.then_some("--only-queues");
     let flag = flag.or(arguments.only_keys.then_some("--only-keys"));
+    let flag = flag.or(arguments.only_combined.then_some("--only-combined"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
     let (code, missing) = (outcome.tell(), workloads::missing(&outcome.figures()));
     if arguments.every_workload && !missing.is_empty() {
@@ -124,6 +128,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
         plan.focus_on_queues();
     } else if arguments.only_keys {
         plan.focus_on_keys();
+    } else if arguments.only_combined {
+        plan.focus_on_combined();
     }
     let history = Shared::default();
     end_at_a_panic(seed, &plan, &history, &trace, arguments.trace.clone());

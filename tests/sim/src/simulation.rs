@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use turmoil::Sim;
 
 use crate::cluster::{CLIENTS, Machine, Storms};
+use crate::combined::ACCOUNTED;
 use crate::faults::{Injector, Kind};
 use crate::figures::Figures;
 use crate::grouping::MEMBERS;
@@ -41,6 +42,9 @@ const ACKED_MIN: usize = 1_000;
 
 /// The same limit for the appends of a run with `--only-keys`.
 const KEY_VERSIONS_MIN: u64 = 100;
+
+/// The same limit for the messages of a run with `--only-combined`.
+const MESSAGES_MIN: u64 = 30;
 
 /// A run with fewer faults is void.
 const FAULTS_MIN: u32 = 3;
@@ -80,6 +84,7 @@ pub(crate) struct Report {
     /// The optional workloads and scenarios of the run.
     workloads: Vec<&'static str>,
     has_only_keys: bool,
+    has_only_combined: bool,
     simulated: Duration,
 }
 
@@ -90,6 +95,7 @@ impl Report {
         let why = |few: bool, what: &str| few.then(|| format!("too few {what}"));
         let has_few_acks = match self.has_only_keys {
             true => self.keys.get("key versions").unwrap_or(0) < KEY_VERSIONS_MIN,
+            _ if self.has_only_combined => self.queues.get(ACCOUNTED).unwrap_or(0) < MESSAGES_MIN,
             false => self.acked < ACKED_MIN,
         };
         why(has_few_acks, "acks").or_else(|| why(fired < FAULTS_MIN, "faults"))
@@ -150,6 +156,9 @@ impl fmt::Display for Report {
         }
         if let Some(finished) = self.queues.get("jobs finished") {
             write!(f, ", {finished} jobs finished")?;
+        }
+        if let Some(messages) = self.queues.get(ACCOUNTED) {
+            write!(f, ", {messages} {ACCOUNTED}")?;
         }
         if let Some(versions) = self.keys.get("key versions") {
             write!(f, ", {versions} key versions")?;
@@ -239,6 +248,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         queues: history.queues.clone(),
         keys: history.keys.clone(),
         has_only_keys: plan.has_only_keys,
+        has_only_combined: plan.has_only_combined,
         excused_waits: history.torn_tail_waits.count(),
         workloads: workloads::of(plan),
         simulated: sim.elapsed(),
@@ -300,6 +310,9 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
         }
         if stage.plan.queues {
             clients.spawn_local(stage.clone().run_queues());
+        }
+        if stage.plan.combined {
+            clients.spawn_local(stage.clone().run_combined());
         }
         if stage.plan.transactions {
             clients.spawn_local(stage.clone().run_transactions());

@@ -13,6 +13,7 @@ use tidelog_client::{BrokerId, TopicName, TopicPartition};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{COORDINATORS, REPLICAS};
+use crate::combined::{DEAD_MIXED, MIXED};
 use crate::dice::Dice;
 use crate::invariants::the_removed_hold_nothing::{self, Seen, SeenPartition};
 use crate::keys::REGISTERS;
@@ -215,6 +216,8 @@ impl Stage {
             (self.plan.queues, JOBS),
             (self.plan.queues, DEAD_JOBS),
             (self.plan.keys, REGISTERS),
+            (self.plan.combined, MIXED),
+            (self.plan.combined, DEAD_MIXED),
         ];
         let others = others.into_iter().filter_map(|(is_there, topic)| is_there.then_some(topic));
         for topic in [TOPIC].into_iter().chain(others) {
@@ -230,7 +233,7 @@ impl Stage {
             }
         }
         let health = admin.health().await.map_err(said)?;
-        let has_coordinators = self.plan.groups || self.plan.transactions;
+        let has_coordinators = self.plan.groups || self.plan.transactions || self.plan.combined;
         let coordinators = if has_coordinators { COORDINATORS as usize } else { 0 };
         Ok(Seen {
             brokers: cluster.brokers.iter().map(|broker| broker.id.0).collect(),

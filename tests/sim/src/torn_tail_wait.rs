@@ -17,6 +17,7 @@ use tidelog_types::{BrokerId, NodeId, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::COORDINATORS;
+use crate::combined::{DEAD_MIXED, MIXED};
 use crate::history::Shared;
 use crate::keys::REGISTERS;
 use crate::queues::{DEAD_JOBS, JOBS};
@@ -31,7 +32,8 @@ const WAIT_MAX: Duration = Duration::from_secs(37);
 /// The latest end of a wait after healing. It leaves time for the brokers to restart.
 const AFTER_HEALING_MAX: Duration = Duration::from_secs(40);
 
-const TOPICS: [&str; 8] = [TOPIC, VIEW, LEDGER, ACCOUNTS, COPIES, JOBS, DEAD_JOBS, REGISTERS];
+const TOPICS: [&str; 10] =
+    [TOPIC, VIEW, LEDGER, ACCOUNTS, COPIES, JOBS, DEAD_JOBS, REGISTERS, MIXED, DEAD_MIXED];
 
 /// The Raft groups that a check depends on. Every check also depends on the metadata.
 #[derive(Clone, Copy, Debug)]

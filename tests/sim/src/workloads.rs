@@ -8,12 +8,13 @@ use crate::recovering::WorstDay;
 /// A name, with a function that tells whether a plan has the workload.
 type Workload = (&'static str, fn(&Plan) -> bool);
 
-const ALL: [Workload; 15] = [
+const ALL: [Workload; 16] = [
     ("Consumer groups", |plan| plan.groups),
     ("Compaction", |plan| plan.views),
     ("Trims", |plan| plan.trims),
     ("Transactions", |plan| plan.transactions),
     ("Queues", |plan| plan.queues),
+    ("Queues combined with other features", |plan| plan.combined),
     ("Conditional appends", |plan| plan.keys),
     ("Kafka producers", |plan| plan.kafka.is_some()),
     ("Kafka classic groups", |plan| has_kafka_group(plan, Protocol::Classic)),

@@ -34,6 +34,12 @@ fn an_invalid_failpoint_is_rejected_with_an_example() {
 }
 
 #[test]
+fn a_delay_is_parsed_in_milliseconds() {
+    let parsed = format!("{:?}", Faults::parse("fdatasync-delay=20ms").unwrap());
+    assert!(parsed.contains("fdatasync_delay_ms: 20,"), "{parsed}");
+}
+
+#[test]
 fn an_invalid_fault_is_rejected() {
     for text in ["x", "fdatasync-delay=5", "eio=votes/sync", "eio=votes/sync:0", "eio=a/b:1"] {
         assert!(Faults::parse(text).is_err(), "{text}");

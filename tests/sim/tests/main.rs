@@ -4,6 +4,7 @@
 #![cfg(tokio_unstable)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod dead_letter_access;
 mod determinism;
 mod injection;
 mod slow_disk;
