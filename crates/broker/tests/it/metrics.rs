@@ -205,7 +205,7 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
     // These have a sample for each queue. The end-to-end tests check them.
     documented.retain(|name| {
         !(name.starts_with("tidelog_queue_")
-            && (name.ends_with("_records") || name.ends_with("_seconds")))
+            && ["_records", "_seconds", "_drops"].iter().any(|end| name.ends_with(end)))
     });
     // These have samples only with TLS. `tls` checks them.
     documented.retain(|name| !name.starts_with("tidelog_tls_"));

@@ -103,7 +103,7 @@ messages! {
     SendResponse, SendResult, ReceiveRequest, ReceiveResponse, QueueDelivery, Receipt, Settlement,
     SettleRequest, SettleResponse, WorkRequest, WorkResponse, DispatchRequest, LeaseOperation,
     SettleOperation, PeerSettlement, InspectOperation, ReviveOperation, AppendUniqueOperation,
-    DispatchResponse, LeasedRecord,
+    DispatchResponse, LeasedRecord, QueueBoundary, BoundaryTransaction,
     ReportActivityRequest, ReportActivityResponse, LatencyBucket, ActivityOfReplica, ActivityOfGroup,
     ReportAvailabilityRequest, ReportAvailabilityResponse, TornTailWait, AwaitedBroker,
     KeyAppendRequest, KeyAppendRecord, Condition, KeyAppendResponse, KeysAppended, Conflict,

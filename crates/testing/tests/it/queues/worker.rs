@@ -72,7 +72,8 @@ async fn records_that_were_prefetched_behind_a_stuck_handler_go_to_other_workers
     let other_worker = async {
         is_stuck.notified().await;
         let next = expect(&queue, &["next"]).await.remove(0);
-        assert_eq!(next.delivery_count, 2, "it was not prefetched");
+        // A lease request that the stuck worker has already sent can take the record once more.
+        assert!(next.delivery_count >= 2, "it was not prefetched");
         settle(&queue, &next, Action::Ack).await;
         may_finish.notify_one();
     };

@@ -30,7 +30,7 @@ const fn topic(operation: AclOperation, name: &'static str) -> Right {
     (operation, ResourceType::Topic, name)
 }
 
-fn declare_exchange(name: &str, passive: bool) -> Method {
+pub(super) fn declare_exchange(name: &str, passive: bool) -> Method {
     let (exchange, kind, arguments) = (name.into(), "fanout".into(), Table::default());
     Method::ExchangeDeclare {
         reserved: 0,
@@ -45,7 +45,7 @@ fn declare_exchange(name: &str, passive: bool) -> Method {
     }
 }
 
-fn declare_queue(name: &str, passive: bool) -> Method {
+pub(super) fn declare_queue(name: &str, passive: bool) -> Method {
     let (queue, arguments) = (name.into(), Table::default());
     Method::QueueDeclare {
         reserved: 0,

@@ -8,6 +8,7 @@ use tidelog_proto::v1::group_service_client::GroupServiceClient as Groups;
 use tidelog_proto::v1::key_service_client::KeyServiceClient as Keys;
 use tidelog_proto::v1::log_service_client::LogServiceClient as Log;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient as Metadata;
+use tidelog_proto::v1::queue_backup_service_client::QueueBackupServiceClient as Backups;
 use tidelog_proto::v1::queue_service_client::QueueServiceClient as Queues;
 use tidelog_proto::v1::schema_service_client::SchemaServiceClient as Schemas;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient as Security;
@@ -30,6 +31,12 @@ use crate::with;
 
 /// A group for the calls that join one, so that `GROUP` stays empty and accepts commits.
 const JOINED: &str = "joined";
+
+/// A queue as a backup has it.
+const DEFINITION: &str = r#"{"owns_topic": false, "lease_ms": 1000, "backoff_min_ms": 0,
+    "backoff_max_ms": 0, "ordered": false, "discards_expired": false, "rejects_overflow": false,
+    "single_active_consumer": false, "auto_delete": false, "read_committed": true, "attributes": {},
+    "exchanges": []}"#;
 
 macro_rules! rows {
     ($($name:literal $client:ident.$method:ident($request:expr) $(.$first:ident())?, $rights:expr $(, $kind:expr)?;)*) => {
@@ -79,7 +86,7 @@ pub(super) fn create_queue(name: &str) -> CreateQueueRequest {
     with!(CreateQueueRequest { name: name })
 }
 
-fn queue(name: &str) -> QueueName {
+pub(super) fn queue(name: &str) -> QueueName {
     with!(QueueName { name: name })
 }
 
@@ -199,6 +206,9 @@ pub(super) fn rows() -> Vec<Row> {
         "Receive" Queues.receive(with!(ReceiveRequest { queue: queue(QUEUE) })), WORKER, Forwarded("deliveries");
         "Settle" Queues.settle(with!(SettleRequest { queue: queue(QUEUE) })), WORKER, Forwarded("outcomes");
         "Work" Queues.work(work()).first(), WORKER, Forwarded("deliveries");
+        "ExportQueue" Backups.export_queue(with!(ExportQueueRequest { queue: queue(QUEUE) })), [on_queue(Describe)], Forwarded("lease_ms");
+        "ImportQueue" Backups.import_queue(with!(ImportQueueRequest { queue: queue(ABSENT), topic: ABSENT, definition: DEFINITION })),
+            [(Read, ResourceType::Topic, ABSENT), (Read, ResourceType::Group, "queue.absent")];
 
         "CreateTopics" Admin.create_topics(with!(CreateTopicsRequest { topics: [with!(NewTopic { name: TOPIC })] })), [on_topic(Create)];
         "CreatePartitions" Admin.create_partitions(with!(CreatePartitionsRequest { topics: [with!(NewPartitions { topic: TOPIC })] })),

@@ -8,6 +8,7 @@ mod http;
 mod kafka;
 mod page;
 mod registry;
+mod routes;
 mod sqs;
 
 use std::collections::{BTreeMap, BTreeSet};

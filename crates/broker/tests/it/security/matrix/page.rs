@@ -2,7 +2,7 @@
 
 use tidelog_types::acl::ResourceType;
 
-use super::{Kind, Row, amqp, console, grpc, kafka, registry, sqs};
+use super::{Kind, Row, amqp, console, grpc, kafka, registry, routes, sqs};
 
 const HEAD: &str = "# Permissions
 
@@ -22,6 +22,7 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 - A failed `Append` tells its writer the versions of the keys in its conditions, even without `Read`.
 - A read with a token and a consumer group also needs `Describe` on that group and on the token's topics. `TraceEvent` searches only the topics that the caller may read.
 - An exchange is the topic `exchange.NAME`. A binding or a move task reads its source and writes to its destination.
+- `ImportQueue` also needs what declaring the queue, its exchanges and its bindings needs. `ExportQueue` leaves out the exchanges that the caller may not describe.
 - A share group also needs `Read` on each topic that it consumes, or whose offsets it changes.
 - The console's login page, its assets and its OpenAPI description need no credentials. Its pages on operations list only the topics and the transactional ids that the caller may describe, and a queue's page shows dead letters only with `Read` on their topic.
 - gRPC's `DescribeTopics` includes the topic's configs, because producers need them.
@@ -65,6 +66,7 @@ fn the_page_matches_the_rows() {
         table("SQS", sqs::rows()),
         table("Schema registry", registry::rows()),
         table("Console", console::rows()),
+        routes::table(),
     ]
     .concat();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/permissions.md");

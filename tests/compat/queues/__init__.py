@@ -1,0 +1,1 @@
+"""Tests of queues together with the other features of their topics."""
