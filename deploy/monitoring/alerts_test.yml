@@ -90,6 +90,40 @@ tests:
               summary: "Queue emails cannot write 2 dead letters"
               act: "Run tidelog queue describe emails for the reason. Create the target, or make room in it."
 
+  # A queue drops expired records, has set one aside, and gets misplaced keys. Purges don't count.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_queue_dropped_records_total{job="tidelog",instance="a:8071",reason="expired"}'
+        values: "0+1x10"
+      - series: 'tidelog_queue_dropped_records_total{job="tidelog",instance="a:8071",reason="purged"}'
+        values: "0+9x10"
+      - series: 'tidelog_queue_set_aside_records{job="tidelog",instance="a:8071",queue="emails",partition="0"}'
+        values: "1x10"
+      - series: 'tidelog_queue_misplaced_records{job="tidelog",instance="a:8071",queue="emails",partition="0"}'
+        values: "0+2x10"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: TidelogQueueRecordsDropped
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071", reason: expired}
+            exp_annotations:
+              summary: "A queue on a:8071 has dropped records without a dead letter: expired"
+              act: "Run tidelog cluster health for the queue's name. Add workers, raise its limit, or give it a dead-letter queue."
+      - eval_time: 5m
+        alertname: TidelogQueueRecordsSetAside
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, queue: emails}
+            exp_annotations:
+              summary: "Queue emails has set aside 1 records"
+              act: "Run tidelog queue describe emails for their offsets and the reason."
+      - eval_time: 5m
+        alertname: TidelogQueueKeysMisplaced
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, queue: emails}
+            exp_annotations:
+              summary: "The ordered queue emails gets keys in the wrong partition"
+              act: "Give all its producers the murmur2 partitioner, then set key.hash=murmur2 on its topic."
+
   # One partition changes its leader every minute, and another keeps its leader.
   - interval: 1m
     input_series:
