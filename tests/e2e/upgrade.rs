@@ -15,15 +15,15 @@ pub(crate) fn released() -> PathBuf {
 }
 
 /// Three brokers that start whichever binary was installed last.
-struct Mixed {
-    stage: Stage,
+pub(crate) struct Mixed {
+    pub(crate) stage: Stage,
     installed: PathBuf,
     _dir: TempDir,
 }
 
 impl Mixed {
     /// Starts the release on all brokers, and creates the topic.
-    async fn start(settings: &str) -> Self {
+    pub(crate) async fn start(settings: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let installed = dir.path().join("tidelog");
         symlink(released(), &installed).unwrap();
@@ -38,18 +38,18 @@ impl Mixed {
     }
 
     /// Starts the brokers that are down with `binary`.
-    async fn start_with(&mut self, binary: &Path) {
+    pub(crate) async fn start_with(&mut self, binary: &Path) {
         std::fs::remove_file(&self.installed).unwrap();
         symlink(binary, &self.installed).unwrap();
         self.stage.start_all().await;
     }
 
-    fn tidelog(&self, args: &[&str]) -> Ended {
+    pub(crate) fn tidelog(&self, args: &[&str]) -> Ended {
         let bootstrap = self.stage.cluster.bootstrap().join(",");
         run(&[args, &["-b", &bootstrap]].concat()).succeeded()
     }
 
-    fn wait_until_dispensable(&self, id: u32) {
+    pub(crate) fn wait_until_dispensable(&self, id: u32) {
         self.tidelog(&["cluster", "can-stop", &id.to_string(), "--wait", "1m"]);
     }
 

@@ -10,6 +10,7 @@
 mod events;
 mod journal;
 mod kafka;
+mod migration;
 mod queues;
 mod security;
 mod transactions;
