@@ -186,6 +186,7 @@ impl ActiveQueue {
             }
             Body::Revived(offsets) => {
                 let log_start = cx.partition.watermarks().progress.log_start;
+                self.confirm_revivals(log_start);
                 let is_kept = |offset: &Option<Offset>| *offset >= Some(log_start);
                 let results = offsets.iter().map(|offset| is_kept(offset).into()).collect();
                 Ok(DispatchResponse { results, ..DispatchResponse::default() })

@@ -42,6 +42,8 @@ pub(super) struct Dying {
     failed: BTreeMap<Offset, Failed>,
     /// The queue's first record that is set aside and may be tried again, and when.
     retry: (Offset, Option<Instant>),
+    /// The records that the current round has revived.
+    revived: Vec<Offset>,
 }
 
 /// A dead letter that could not be written.
@@ -226,10 +228,25 @@ impl ActiveQueue {
                     self.backlog.finish(offset);
                 }
                 self.backlog.revive(&record.info, cx.core.now());
+                self.dying.revived.push(offset);
             }
             revived.push(record.map(|_| offset));
         }
         Ok(revived)
+    }
+
+    /// Takes back this round's revivals of records that retention has deleted meanwhile. The redrive
+    /// then sends their dead letters, so they must not count as dropped.
+    pub(super) fn undo_revivals(&mut self, log_start: Offset) {
+        for offset in self.dying.revived.extract_if(.., |offset| *offset < log_start) {
+            self.backlog.finish(offset);
+        }
+    }
+
+    /// Ends the round's revivals. Once they are committed, retention spares their records.
+    pub(super) fn confirm_revivals(&mut self, log_start: Offset) {
+        self.undo_revivals(log_start);
+        self.dying.revived.clear();
     }
 
     /// Finishes the records below `end` that can never be delivered, and returns their number. If

@@ -74,6 +74,7 @@ impl ActiveQueue {
         if log_start > self.backlog.table().cursor {
             self.tally = Tally::default();
         }
+        self.undo_revivals(log_start);
         self.backlog.trim(log_start);
         self.update_tally(cx, now);
         self.backlog.fire_timers(now);
