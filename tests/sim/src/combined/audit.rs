@@ -6,7 +6,7 @@ use tidelog_client::queue::{Checkpoint, QueueProgress};
 use tidelog_client::{PartitionId, Position, Until};
 
 use super::model::{Id, id_of};
-use super::recipe::{BATCH_BYTES_MAX, Cleanup};
+use super::recipe::Cleanup;
 use super::{DEAD_MIXED, MIXED, Mix, NEEDS};
 use crate::history::Place;
 use crate::workload::Failure;
@@ -26,7 +26,7 @@ impl Mix<'_> {
         if !self.becomes_idle("records wait behind those that are set aside").await {
             return false;
         }
-        let wide = vec![("max.message.bytes", (BATCH_BYTES_MAX * 2).to_string())];
+        let wide = vec![("max.message.bytes", self.recipe.batch_bytes_max().to_string())];
         self.configure(DEAD_MIXED, wide).await.expect("the name is valid");
         self.is_redriving.set(true);
         let is_redriven = async || {

@@ -6,6 +6,7 @@ use serde_json::json;
 use tidelog_client::admin::NewTopic;
 use tidelog_client::queue::{Checkpoint, NewQueue};
 use tidelog_client::{Error, ErrorCode, Offset, PartitionId, TopicName};
+use tidelog_types::queue::DEAD_LETTER_HEADER_BYTES;
 use tokio::time::sleep;
 
 use super::{DEAD_MIXED, LEASE, MIXED, Mix};
@@ -16,9 +17,6 @@ use crate::workload::{Failure, LOOK};
 
 /// The queue's TTL. No run lasts that long, but some records carry an older timestamp.
 pub(super) const TTL: Duration = Duration::from_secs(4 * 24 * 60 * 60);
-
-/// The `max.message.bytes` of both topics.
-pub(super) const BATCH_BYTES_MAX: usize = 2_000;
 
 /// The length limit of a queue whose writers stay below it.
 pub(super) const RESPECTED_LENGTH: usize = 24;
@@ -102,6 +100,15 @@ impl Recipe {
         self.is_ordered && self.partitions > 1
     }
 
+    /// The topic's `max.message.bytes`. A dead letter may exceed its own topic's limit by the room for
+    /// its headers, so only a larger record can be too large for it.
+    pub(super) fn batch_bytes_max(self) -> usize {
+        match self.dead_letters {
+            DeadLetters::TooLarge => DEAD_LETTER_HEADER_BYTES + 4_000,
+            _ => 2_000,
+        }
+    }
+
     /// A repeated send would count twice against the length limit.
     pub(super) fn dedup_window(self) -> Option<Duration> {
         (self.length == Length::Respected).then_some(Duration::from_secs(3_600))
@@ -131,7 +138,7 @@ impl Recipe {
         configs.push(("segment.bytes", "4096"));
         configs.extend(self.has_key_hash().then_some(("key.hash", "murmur2")));
         let configs = configs.into_iter().map(|(name, value)| (name, value.to_owned()));
-        configs.chain([("max.message.bytes", BATCH_BYTES_MAX.to_string())]).collect()
+        configs.chain([("max.message.bytes", self.batch_bytes_max().to_string())]).collect()
     }
 
     fn new_queue(self, replicas: u32) -> NewQueue {
@@ -169,7 +176,7 @@ impl Mix<'_> {
         let dead = plain.clone().lease(LEASE).delivery_limit(0);
         self.insist(async || self.client.queue(DEAD_MIXED).create(dead.clone()).await).await;
         let is_narrow = recipe.dead_letters == DeadLetters::TooLarge;
-        let bytes_max = if is_narrow { BATCH_BYTES_MAX / 2 } else { BATCH_BYTES_MAX * 2 };
+        let bytes_max = if is_narrow { 1_000 } else { recipe.batch_bytes_max() };
         self.configure(DEAD_MIXED, vec![("max.message.bytes", bytes_max.to_string())]).await?;
 
         let topic: TopicName = MIXED.parse()?;

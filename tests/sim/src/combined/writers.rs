@@ -9,7 +9,7 @@ use tidelog_client::{
 use tokio::time::sleep;
 
 use super::model::{Fate, Id, Message};
-use super::recipe::{BATCH_BYTES_MAX, Cleanup, Length, RESPECTED_LENGTH};
+use super::recipe::{Cleanup, Length, RESPECTED_LENGTH};
 use super::{MIXED, Mix};
 use crate::dice::Dice;
 use crate::surroundings::SimClock;
@@ -23,9 +23,12 @@ const PATIENCE: Duration = Duration::from_secs(8);
 /// The most records of a transaction that commits. One that aborts can exceed a length limit.
 const COMMITTED_MAX: u64 = 4;
 
-/// A value that starts with `id`. Some are about as large as `bytes_max`, and cannot be compressed.
-fn value(id: Id, bytes_max: usize, dice: &mut Dice) -> Vec<u8> {
-    let bytes = if dice.percent(12) { bytes_max + 20 - dice.within(0..200) as usize } else { 20 };
+/// The percentage of records that are about as large as their limit.
+const LARGE_PERCENT: u64 = 8;
+
+/// A value that starts with `id`. With a `limit`, it is about that large, and cannot be compressed.
+fn value(id: Id, limit: Option<usize>, dice: &mut Dice) -> Vec<u8> {
+    let bytes = limit.map_or(20, |limit| limit + 20 - dice.within(0..200) as usize);
     let mut value = format!("{id}/").into_bytes();
     value.resize_with(bytes, || dice.roll() as u8);
     value
@@ -44,7 +47,8 @@ impl Mix<'_> {
                 planned.ttl = Some(dice.ms(500..6_000));
             }
             let id = self.model.borrow_mut().add(planned);
-            let mut message = Outgoing::new(value(id, BATCH_BYTES_MAX / 2, &mut dice));
+            let limit = dice.percent(LARGE_PERCENT).then_some(self.recipe.batch_bytes_max() / 2);
+            let mut message = Outgoing::new(value(id, limit, &mut dice));
             message = message.key(planned.key.to_string());
             message = planned.ttl.into_iter().fold(message, Outgoing::ttl);
             if !planned.delay.is_zero() {
@@ -103,11 +107,13 @@ impl Mix<'_> {
     }
 
     async fn produce_one(&self, producer: &Producer, dice: &mut Dice) {
-        let planned = self.plan_message(Fate::Unknown, dice);
+        let mut planned = self.plan_message(Fate::Unknown, dice);
+        let limit = dice.percent(LARGE_PERCENT).then_some(self.recipe.batch_bytes_max() - 80);
+        planned.is_poison |= limit.is_some() && dice.percent(50);
         let id = self.model.borrow_mut().add(planned);
         let shift = dice.pick(&[0, 0, -30 * DAY_MS, DAY_MS / 48]);
         let mut record = Record::to(MIXED).key(planned.key.to_string());
-        record = record.value(value(id, BATCH_BYTES_MAX - 80, dice));
+        record = record.value(value(id, limit, dice));
         record = record.timestamp(Timestamp(SimClock::default().now().0 + shift));
         if self.recipe.has_key_hash() && dice.percent(10) {
             // Another client's partitioner.
