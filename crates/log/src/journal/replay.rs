@@ -19,6 +19,9 @@ use crate::error::OpenError;
 use crate::log::{directory, file_name, write_behind_marker, write_torn_marker};
 use crate::segment::Head;
 
+/// How often a log's writes are replayed before the log is marked as incomplete.
+const ATTEMPTS_MAX: u32 = 3;
+
 /// Replays and deletes the journal files that the previous process left in `data`. `groups` are
 /// all Raft groups that may have used them. Call this before opening any log.
 pub(super) fn recover(
@@ -51,8 +54,53 @@ pub(super) fn replay(
     paths: &[PathBuf],
     groups: &BTreeSet<RaftGroupId>,
 ) -> Result<(), OpenError> {
+    let Pass { mut torn, mut failed } = replay_once(disk, data, paths, groups)?;
+    // The journal may hold this broker's only copy of acked entries, so a transient error must not
+    // cost them. Each attempt writes the data again, because after a failed fsync the kernel may
+    // have dropped it.
+    for _ in 1..ATTEMPTS_MAX {
+        if failed.is_empty() {
+            break;
+        }
+        for (group, err) in &failed {
+            warn!(%group, %err, "cannot restore a log from the journal: retrying");
+        }
+        let retry = replay_once(disk, data, paths, &failed.into_keys().collect())?;
+        torn.extend(retry.torn);
+        failed = retry.failed;
+    }
+    for (group, err) in failed {
+        error!(%group, %err, "cannot restore a log from the journal: the replica must catch up with its leader");
+        let dir = directory(data, group);
+        let marked = write_behind_marker(disk, &dir);
+        marked.map_err(OpenError::io("mark the log as possibly incomplete in", dir))?;
+    }
+    // An interrupted write looks like an acknowledged one that was corrupted later. So each log
+    // that it may have belonged to must be compared with its replicas.
+    for dir in torn.into_iter().map(|group| directory(data, group)) {
+        let mark = |exists| if exists { write_torn_marker(disk, &dir) } else { Ok(()) };
+        let marked = disk.exists(&dir).and_then(mark);
+        marked.map_err(OpenError::io("record that a write was discarded in", &dir))?;
+    }
+    Ok(())
+}
+
+/// The outcome of reading the journal files once.
+struct Pass {
+    /// The logs that an incomplete or corrupt frame may have belonged to.
+    torn: BTreeSet<RaftGroupId>,
+    /// The first error of each log that could not be restored.
+    failed: BTreeMap<RaftGroupId, io::Error>,
+}
+
+fn replay_once(
+    disk: &dyn Disk,
+    data: &Path,
+    paths: &[PathBuf],
+    groups: &BTreeSet<RaftGroupId>,
+) -> Result<Pass, OpenError> {
     let mut segments = Segments { disk, data, files: BTreeMap::new(), failed: BTreeMap::new() };
-    let mut affected = BTreeSet::new();
+    let mut torn = BTreeSet::new();
     for path in paths {
         let write = |to: Destination, bytes: &[u8]| {
             if groups.contains(&to.group) {
@@ -61,25 +109,12 @@ pub(super) fn replay(
         };
         let damage = file::scan(disk, path, u64::MAX, write)?;
         if let Some(position) = damage.position {
-            affected.extend(groups.iter().filter(|group| damage.affects(**group)));
-            let partitions = affected.len();
+            torn.extend(groups.iter().filter(|group| damage.affects(**group)));
+            let partitions = torn.len();
             warn!(path = %path.display(), position, partitions, "skipped an incomplete or corrupt write in the journal");
         }
     }
-    for (group, err) in segments.sync() {
-        error!(%group, %err, "cannot restore a log from the journal: the replica must catch up with its leader");
-        let dir = directory(data, group);
-        let marked = write_behind_marker(disk, &dir);
-        marked.map_err(OpenError::io("mark the log as possibly incomplete in", dir))?;
-    }
-    // An interrupted write looks like an acknowledged one that was corrupted later. So each log
-    // that it may have belonged to must be compared with its replicas.
-    for dir in affected.into_iter().map(|group| directory(data, group)) {
-        let mark = |exists| if exists { write_torn_marker(disk, &dir) } else { Ok(()) };
-        let marked = disk.exists(&dir).and_then(mark);
-        marked.map_err(OpenError::io("record that a write was discarded in", &dir))?;
-    }
-    Ok(())
+    Ok(Pass { torn, failed: segments.sync() })
 }
 
 /// The segment files that a replay writes to.

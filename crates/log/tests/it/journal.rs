@@ -17,6 +17,9 @@ const LOGS: u32 = 5;
 /// The distance between frames that hold one small write for each log.
 const FRAME_BYTES: u64 = 4096;
 
+/// How often a replay writes and syncs a segment before it gives up.
+const REPLAY_ATTEMPTS: u64 = 3;
+
 /// A node with several logs, all of which use the journal.
 struct Fixture {
     disk: SimDisk,
@@ -283,11 +286,26 @@ fn a_segment_whose_fsync_failed_is_rewritten_from_the_journal() {
 }
 
 #[test]
+fn a_transient_error_during_a_replay_loses_no_entry() {
+    for action in [Action::Open, Action::Read, Action::Write, Action::Sync] {
+        for times in 1..REPLAY_ATTEMPTS {
+            let it = Fixture::new();
+            it.round();
+            it.round();
+            it.disk.crash(CrashPlan::LoseAll);
+            it.fail(action, &files_of(2), times);
+            drop(Node::start(&it.disk));
+            it.assert_survives(2);
+        }
+    }
+}
+
+#[test]
 fn a_log_that_cannot_be_restored_must_catch_up() {
     let it = Fixture::new();
     it.round();
     it.disk.crash(CrashPlan::LoseAll);
-    it.fail(Action::Sync, &files_of(2), 1);
+    it.fail(Action::Sync, &files_of(2), REPLAY_ATTEMPTS);
     let node = Node::start(&it.disk);
     assert!(matches!(open(&node, 2), Err(OpenError::Unfinished { .. })));
     assert_eq!(contents(&open(&node, 1).unwrap()).len(), 1);
@@ -301,7 +319,7 @@ fn catching_up_makes_the_entries_of_a_failed_replay_durable() {
     it.round();
     it.tick(1);
     it.disk.crash(CrashPlan::LoseAll);
-    it.fail(Action::Sync, &files_of(2), 1);
+    it.fail(Action::Sync, &files_of(2), REPLAY_ATTEMPTS);
     let node = Node::start(&it.disk);
     let Ok(Salvaged::Prefix(log)) = Log::salvage(&node.env, id(2), &node.config) else {
         panic!("the log has no entries");
