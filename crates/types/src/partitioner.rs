@@ -1,5 +1,8 @@
 //! The hashes that map a record key to a partition, shared by clients and brokers.
 
+/// The topic config that names the [`KeyHash`].
+pub const KEY_HASH_CONFIG: &str = "key.hash";
+
 /// A value of the topic config `key.hash`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

@@ -18,6 +18,10 @@ pub const TTL: &str = "tidelog-ttl-ms";
 /// The id by which a queue with a deduplication window recognizes a repeated record.
 pub const ID: &str = "tidelog-id";
 
+/// The start of an [`ID`] that a broker or a client has made up for its own retries. A queue ignores
+/// such an id on a new record, because a consumer has only copied it there.
+pub const MADE_UP_ID_PREFIX: &str = "tidelog/";
+
 /// The user who sent the record. A queue delivers this header only if the broker has verified it.
 pub const VERIFIED_USER: &str = "tidelog-verified-user";
 
@@ -37,6 +41,9 @@ pub const DEAD_LETTER_REASON: &str = "dlq.reason";
 pub const DEAD_LETTER_ERROR: &str = "dlq.error";
 /// The number of failed attempts.
 pub const DEAD_LETTER_ATTEMPTS: &str = "dlq.attempts";
+
+/// The topic config that makes retention spare the unfinished records of the topic's queues.
+pub const PROTECTION_CONFIG: &str = "queue.protection";
 
 /// The longest delay of a record.
 pub const DELAY_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);

@@ -48,10 +48,10 @@ def user(cluster, *rights):
     return login
 
 
-def tidelog(cluster, login, *args):
+def tidelog(cluster, login, *args, stdin="x\n"):
     address = cluster.listeners["client"][1]
     command = [cluster.binary, "--bootstrap", address, "--tls-ca", login.tls.ca.cert, *args]
-    return run(command, "x\n", check=False, env={"TIDELOG_TOKEN": login.secret})
+    return run(command, stdin, check=False, env={"TIDELOG_TOKEN": login.secret})
 
 
 def begin_message(channel, queue, body_frames):
@@ -190,3 +190,25 @@ def test_only_access_tokens_pass_and_an_empty_key_set_withdraws_all_keys(pytestc
         assert who_am_i(strict, token) == "User:oidc:ada"
         (tmp_path / "keys.json").write_text('{"keys": []}')
         wait_until(lambda: is_refused(token), "the withdrawal")
+
+
+def test_a_denied_schema_is_not_reported_as_missing(cluster, tmp_path):
+    def admin(*args, stdin=""):
+        done = tidelog(cluster, cluster.admin, *args, stdin=stdin)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    topic, path = unique("typed"), str(tmp_path / "backup")
+    register = ["schema", "register", unique("hidden"), "-", "--type", "avro", "-o", "jsonl"]
+    schema_id = json.loads(admin(*register, stdin='"int"'))["id"]
+    admin("topic", "create", topic)
+    admin("produce", topic, stdin=f"\0\0\0\0{chr(schema_id)}T\n")
+    limited = user(cluster, f"all topic {topic}")
+
+    exported = tidelog(cluster, limited, "topic", "export", topic, "--to", path + "-limited")
+    assert "may lack the records' schemas: " in exported.stderr
+    admin("topic", "export", topic, "--to", path)
+    admin("topic", "delete", topic, "-y")
+    imported = tidelog(cluster, limited, "topic", "import", path)
+    assert "cannot check the schema ids in the records: " in imported.stderr
+    assert "not authorized" in imported.stderr

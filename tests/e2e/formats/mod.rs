@@ -7,6 +7,7 @@
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
 //! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
 
+mod backup;
 mod events;
 mod journal;
 mod kafka;

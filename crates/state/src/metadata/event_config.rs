@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use tidelog_types::partitioner::KeyHash;
+use tidelog_types::partitioner::{KEY_HASH_CONFIG, KeyHash};
 
 use super::config_overrides::invalid_config;
 use super::{ConfigKey, ConfigOverrides, ConfigValue, Rejection};
 
 pub(super) const DEDUP_WINDOW_MS: &str = "dedup.window.ms";
-pub(super) const KEY_HASH: &str = "key.hash";
+pub(super) const KEY_HASH: &str = KEY_HASH_CONFIG;
 pub(super) const KEY_INDEX: &str = "key.index";
 pub(super) const KEY_PARTITION_DELIMITER: &str = "key.partition.delimiter";
 pub(super) const KEY_SCHEMA_VALIDATION: &str = "key.schema.validation";

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use tidelog_client::admin::{NewTopic, OffsetAt};
 use tidelog_client::{Error, ErrorCode};
 use tidelog_types::TopicName;
+use tidelog_types::partitioner::KEY_HASH_CONFIG;
+use tidelog_types::queue::PROTECTION_CONFIG;
 
 use super::import::Import;
 use super::stored;
@@ -34,9 +36,9 @@ const LIFTED_LIMITS: [(&str, &str); 9] = [
     // The records bring their versions in a header.
     ("key.versions", "false"),
     ("key.partition.delimiter", ""),
-    ("key.hash", "any"),
+    (KEY_HASH_CONFIG, "any"),
     // It limits the size of records, and the backup may hold older, larger ones.
-    ("queue.protection", "false"),
+    (PROTECTION_CONFIG, "false"),
     ("key.schema.validation", "none"),
     ("value.schema.validation", "none"),
     ("record.format", "any"),
@@ -145,7 +147,7 @@ pub(super) async fn create(import: &Import<'_>) -> Result<(), Failure> {
 /// Applies the file's configs that its queues depend on. They must be set before the queues exist.
 pub(super) async fn prepare_for_queues(import: &Import<'_>) -> Result<(), Failure> {
     let mut configs = accepted(&import.contents.head.configs);
-    configs.retain(|key, _| ["key.hash", "queue.protection"].contains(&key.as_str()));
+    configs.retain(|key, _| [KEY_HASH_CONFIG, PROTECTION_CONFIG].contains(&key.as_str()));
     if !configs.is_empty() {
         let changes = Vec::from_iter(configs.into_iter().map(|(key, value)| (key, Some(value))));
         import.client.admin().alter_configs(import.topic, changes).await?;
@@ -200,7 +202,7 @@ fn accepted(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     }
     if configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
         accepted
-            .entry("queue.protection".to_owned())
+            .entry(PROTECTION_CONFIG.to_owned())
             .and_modify(|value| *value = "false".to_owned());
     }
     accepted

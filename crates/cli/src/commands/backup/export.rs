@@ -166,7 +166,7 @@ impl Export<'_> {
             passes.iter().for_each(|pass| ends[pass.index] = pass.end);
         }
         if version >= 2 {
-            writer.schemas = schema_ids.look_up(self.client).await?;
+            writer.schemas = schema_ids.look_up(self.globals, self.client).await?;
         }
         let (_, end, bytes) = writer.finish(&ends).map_err(&write_error)?;
         Ok((end, bytes))

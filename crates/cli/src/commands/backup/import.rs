@@ -11,7 +11,7 @@ use tidelog_types::{PartitionId, TopicName};
 use super::args::ImportArgs;
 use super::contents::Contents;
 use super::groups::{self, Moved};
-use super::imported::Imported;
+use super::imported::{Imported, RestoredQueue};
 use super::reader::{Damage, Item, Reader};
 use super::restore::Restore;
 use super::source::Source;
@@ -32,8 +32,8 @@ const BATCH_BYTES_MAX: usize = 16 << 20;
 /// Creates a topic from a backup file, then verifies the topic against the file.
 ///
 /// The import first validates the file, the destination topic, the consumer groups, the queues and
-/// the schemas, and only then creates the topic. It commits the groups' offsets after writing the records, so that no
-/// group starts consuming an incomplete topic.
+/// the schemas, and only then creates the topic. It commits the groups' offsets after writing the
+/// records, so that no group starts consuming an incomplete topic.
 pub(crate) async fn run(globals: &Globals, args: &ImportArgs) -> Result<ExitCode, Failure> {
     let file = Source::open(&args.file)?;
     let contents = file.lines().map_err(Damage::from).and_then(Contents::check);
@@ -107,8 +107,8 @@ fn partial_import(
     // Include the cluster flags, so that a copied command runs against the same cluster.
     let at = globals.cluster_flags();
     Failure::new(format!("topic {topic} is only partially imported: {lines}")).next_step(format!(
-        "resume with `tidelog topic import {file}{into}{groups}{queues}{schemas} --resume{at}`, or delete the \
-         topic: tidelog topic delete {topic}{at}"
+        "resume with `tidelog topic import {file}{into}{groups}{queues}{schemas} --resume{at}`, \
+         or delete the topic: tidelog topic delete {topic}{at}"
     ))
 }
 
@@ -128,7 +128,7 @@ impl Import<'_> {
         &self,
         held: Option<&[u64]>,
         groups: &BTreeMap<String, Vec<Moved>>,
-    ) -> Result<Vec<String>, Failure> {
+    ) -> Result<Vec<RestoredQueue>, Failure> {
         let Self { client, args, contents, topic, .. } = *self;
         client.admin().wait_for_leaders(topic, LEADERS_TIMEOUT).await?;
         let nothing = vec![0; contents.end.partitions.len()];

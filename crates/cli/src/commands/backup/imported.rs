@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::format::PartitionEnd;
 use super::groups::Moved;
+use crate::commands::queue::label;
 use crate::terminal::{Column, Page, plural};
 
 /// A topic that was imported and verified against its file.
@@ -19,8 +20,14 @@ pub(super) struct Imported {
     /// The partitions' offset ranges in the file. In the new topic, each starts at 0.
     pub(super) partitions: Vec<PartitionEnd>,
     pub(super) groups: Vec<Moved>,
-    /// The quoted names of the restored queues.
-    pub(super) queues: Vec<String>,
+    pub(super) queues: Vec<RestoredQueue>,
+}
+
+/// A queue that was restored with its progress.
+#[derive(Debug, Serialize)]
+pub(super) struct RestoredQueue {
+    pub(super) name: String,
+    pub(super) namespace: String,
 }
 
 const PARTITION_COLUMNS: &[Column] = &[
@@ -55,7 +62,8 @@ impl Imported {
             page =
                 page.heading("Groups").table(GROUP_COLUMNS, self.groups.iter().map(Moved::cells));
         }
-        for queue in &self.queues {
+        for RestoredQueue { name, namespace } in &self.queues {
+            let queue = label(name, namespace);
             page = page.sentence(format!("restored queue {queue} with its progress"));
         }
         let records = plural(self.records, "record");

@@ -2,15 +2,15 @@
 
 use tidelog_client::queue::{Checkpoint, QueueSummary, Unfinished};
 use tidelog_client::{Client, ErrorCode};
+use tidelog_types::queue::PROTECTION_CONFIG;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
 use super::format::{Head, SavedEntry, SavedProgress, SavedQueue};
 use super::import::Import;
+use super::imported::RestoredQueue;
 use super::positions::Positions;
 use crate::commands::queue::label;
 use crate::terminal::{Failure, Globals, plural, warn};
-
-const PROTECTION: &str = "queue.protection";
 
 /// The `max.message.bytes` of every topic that was created for a queue.
 const QUEUE_TOPIC_BYTES_MAX: &str = "4227072";
@@ -77,7 +77,7 @@ pub(super) fn protect_earlier_topic(head: &mut Head) {
         && has("max.message.bytes", QUEUE_TOPIC_BYTES_MAX)
         && has("cleanup.policy", "delete")
     {
-        head.configs.insert(PROTECTION.to_owned(), "true".to_owned());
+        head.configs.insert(PROTECTION_CONFIG.to_owned(), "true".to_owned());
     }
 }
 
@@ -112,14 +112,17 @@ impl<'a> Import<'a> {
             .next_step("nothing was written: delete that queue, or pass --no-queues"))
     }
 
-    /// Restores the queues, and returns their labels. Skips those that the caller may not create,
+    /// Restores the queues, and returns them. Skips those that the caller may not create,
     /// because a protected topic keeps its records until it has a queue.
-    pub(super) async fn restore_queues(&self) -> Result<Vec<String>, Failure> {
+    pub(super) async fn restore_queues(&self) -> Result<Vec<RestoredQueue>, Failure> {
         let mut restored = Vec::new();
         for saved in self.queues() {
             let name = label(&saved.name, &saved.namespace);
             match restore(self.client, self.topic, saved, &self.contents.positions).await {
-                Ok(()) => restored.push(name),
+                Ok(()) => restored.push(RestoredQueue {
+                    name: saved.name.clone(),
+                    namespace: saved.namespace.clone(),
+                }),
                 Err(failure) if failure.is_denied() => {
                     let why = failure.lines().join(", ");
                     warn(

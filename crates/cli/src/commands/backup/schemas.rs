@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use tidelog_client::Client;
 use tidelog_client::schemas::{Registered, SchemaId};
+use tidelog_client::{Client, ErrorCode};
 
 use super::format::SavedSchema;
 use super::import::Import;
 use crate::terminal::record::Content;
-use crate::terminal::{Failure, warn};
+use crate::terminal::{Failure, Globals, chain, warn};
 
 /// The most ids that an export looks up. Binary data that merely looks like an id can have many.
 const IDS_MAX: usize = 1_000;
@@ -31,24 +31,45 @@ impl SchemaIds {
         }
     }
 
-    pub(super) async fn look_up(self, client: &Client) -> Result<Vec<SavedSchema>, Failure> {
+    /// Leaves out the ids that the registry does not have, and warns if it cannot be read.
+    pub(super) async fn look_up(
+        self,
+        globals: &Globals,
+        client: &Client,
+    ) -> Result<Vec<SavedSchema>, Failure> {
         let mut saved = Vec::new();
+        let mut refusal = None;
         for id in self.0 {
-            saved.extend(look_up(client, id).await?);
+            match look_up(client, id).await? {
+                Lookup::Found(schema) => saved.push(schema),
+                Lookup::Absent => {}
+                Lookup::Refused(reason) => refusal = Some(reason),
+            }
+        }
+        if let Some(reason) = refusal {
+            warn(globals.color(), &format!("the backup may lack the records' schemas: {reason}"));
         }
         Ok(saved)
     }
 }
 
-/// Returns `None` if the registry does not have the id, or does not show it to this client.
-async fn look_up(client: &Client, id: SchemaId) -> Result<Option<SavedSchema>, Failure> {
+/// The registry's response to a schema id.
+enum Lookup {
+    Found(SavedSchema),
+    Absent,
+    /// The id may exist, but the registry does not say, for this reason.
+    Refused(String),
+}
+
+async fn look_up(client: &Client, id: SchemaId) -> Result<Lookup, Failure> {
     match client.schemas().by_id(id).await {
         Ok(Registered { schema, dependencies, .. }) => {
             let format = schema.format.to_string();
-            Ok(Some(SavedSchema { id: id.0, format, text: schema.text, dependencies }))
+            Ok(Lookup::Found(SavedSchema { id: id.0, format, text: schema.text, dependencies }))
         }
         Err(error) if error.is_retriable() => Err(error.into()),
-        Err(_) => Ok(None),
+        Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => Ok(Lookup::Absent),
+        Err(error) => Ok(Lookup::Refused(chain(&error))),
     }
 }
 
@@ -63,12 +84,15 @@ impl Import<'_> {
         if validates && head.tidelog_backup == 1 {
             warn("the file does not say what its schema ids mean: check the registry".to_owned());
         }
-        let (mut missing, mut different) = (Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut different = Vec::new();
+        let mut refusal = None;
         for saved in &self.contents.end.schemas {
             match look_up(self.client, SchemaId(saved.id)).await? {
-                None => missing.push(saved.id.to_string()),
-                Some(found) if !found.is_equivalent(saved) => different.push(saved.id.to_string()),
-                Some(_) => {}
+                Lookup::Found(found) if found.is_equivalent(saved) => {}
+                Lookup::Found(_) => different.push(saved.id.to_string()),
+                Lookup::Absent => missing.push(saved.id.to_string()),
+                Lookup::Refused(reason) => refusal = Some(reason),
             }
         }
         if !missing.is_empty() {
@@ -77,15 +101,20 @@ impl Import<'_> {
                 "the registry lacks schema ids that the records have ({ids}): import them"
             ));
         }
-        if different.is_empty() {
-            return Ok(());
-        }
-        let ids = different.join(", ");
-        let problem =
-            format!("schema ids in the records mean other schemas in this cluster ({ids})");
+        let (problem, remedy) = match refusal {
+            _ if !different.is_empty() => {
+                let ids = different.join(", ");
+                let problem = "schema ids in the records mean other schemas in this cluster";
+                (format!("{problem} ({ids})"), "restore the registry first")
+            }
+            Some(reason) => (
+                format!("cannot check the schema ids in the records: {reason}"),
+                "get access to the registry",
+            ),
+            None => return Ok(()),
+        };
         if validates && !self.args.ignore_schemas {
-            let advice =
-                "nothing was written: restore the registry first, or pass --ignore-schemas";
+            let advice = format!("nothing was written: {remedy}, or pass --ignore-schemas");
             return Err(Failure::new(problem).next_step(advice));
         }
         warn(problem);

@@ -9,7 +9,7 @@ use crate::metadata::config_overrides::Catalog;
 use crate::metadata::{Change, ConfigOverrides, Machine};
 use crate::queue::Queue;
 
-pub(in crate::metadata) const QUEUE_PROTECTION: &str = "queue.protection";
+pub(in crate::metadata) const QUEUE_PROTECTION: &str = tidelog_types::queue::PROTECTION_CONFIG;
 
 impl ConfigOverrides {
     /// The value of `queue.protection`, if it is set.
