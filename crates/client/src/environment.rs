@@ -85,6 +85,13 @@ pub struct Environment {
     pub entropy: Arc<dyn Entropy>,
 }
 
+impl Environment {
+    /// Returns 128 random bits in hexadecimal.
+    pub(crate) fn random_id(&self) -> String {
+        format!("{:016x}{:016x}", self.entropy.next(), self.entropy.next())
+    }
+}
+
 impl Default for Environment {
     fn default() -> Self {
         Self {

@@ -44,7 +44,7 @@ pub(super) fn to_record(
             ));
         }
         // A client that publishes a dead letter again must not pass on the broker's own notes.
-        if !is_brokers_note(name) {
+        if !is_internal_header(name) {
             value.to_plain().into_iter().for_each(|value| add(name, value));
         }
     }
@@ -104,7 +104,8 @@ impl Outgoing {
     }
 }
 
-fn is_brokers_note(name: &str) -> bool {
+/// Whether a header holds AMQP's properties or a dead letter's origin, and not the sender's data.
+fn is_internal_header(name: &str) -> bool {
     name.starts_with("amqp.") || name.starts_with("dlq.")
 }
 
@@ -120,21 +121,20 @@ fn with_real_headers(mut stored: Properties, record: &Record) -> Properties {
             *id = Some(real.clone());
         }
     }
-    let real = record.headers.iter().filter(|real| !is_brokers_note(&real.name));
+    let real = record.headers.iter().filter(|real| !is_internal_header(&real.name));
     let real = BTreeSet::from_iter(real.map(|real| (real.name.as_str(), real.value.as_deref())));
-    let real_names = BTreeSet::from_iter(real.iter().map(|(name, _)| *name));
     let is_current = |(name, value): &(&str, &Value)| match value.to_plain() {
-        _ if is_brokers_note(name) => true,
+        _ if is_internal_header(name) => true,
         // A dead letter has an id of the broker's, which says nothing to the consumer.
         _ if *name == queue::ID && header(record, name).is_some_and(|id| is_made_up(id)) => true,
         Some(plain) => real.contains(&(*name, Some(&plain[..]))),
-        None => !real_names.contains(name),
+        None => real.range((*name, None)..).next().is_none_or(|(next, _)| next != name),
     };
     let kept = Vec::from_iter(stored.headers.iter().flat_map(Table::iter).filter(is_current));
     let kept_names = BTreeSet::from_iter(kept.iter().map(|(name, _)| *name));
     let added = record.headers.iter().filter(|real| {
         let name = real.name.as_str();
-        !is_brokers_note(name) && !name.starts_with("tidelog-") && !kept_names.contains(name)
+        !is_internal_header(name) && !name.starts_with("tidelog-") && !kept_names.contains(name)
     });
     let kept = kept.into_iter().map(|(name, value)| (name, value.clone()));
     let headers: Table = kept.chain(foreign_headers(added)).collect();

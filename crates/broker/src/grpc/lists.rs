@@ -42,7 +42,9 @@ static PROTOCOL: LazyLock<Protocol> = LazyLock::new(|| {
 pub(super) struct ListGuard {
     /// `None` if the method's request has no list.
     request: Option<&'static DescriptorProto>,
-    /// The received part of a message that is large enough to have too many elements.
+    /// The received part of a message that is large enough to have too many elements. The receive
+    /// budget counts these bytes once, and so bounds this copy too. Counting them twice would refuse
+    /// a message above half of `limits.receive_bytes`.
     received: Vec<u8>,
 }
 

@@ -8,6 +8,7 @@ use tidelog_proto::v1::condition::Test;
 use tidelog_proto::v1::key_append_response::Result as Outcome;
 use tidelog_proto::v1::key_service_client::KeyServiceClient;
 use tidelog_proto::v1::{self, KeyAppendRecord};
+use tidelog_types::queue::MADE_UP_ID_PREFIX;
 use tidelog_types::{Offset, PartitionId};
 
 use super::{Keys, Token, timeouts, token};
@@ -181,9 +182,7 @@ impl Keys {
         (request.topic, request.partition, request.timeout_ms) =
             (topic.to_string(), self.partition.map(|it| it.0), timeout_ms);
         if request.id.is_empty() {
-            let entropy = &self.cluster.environment().entropy;
-            // With this prefix, a queue's consumer that copies the id does not make a duplicate.
-            request.id = format!("tidelog/{:016x}{:016x}", entropy.next(), entropy.next());
+            request.id = format!("{MADE_UP_ID_PREFIX}{}", self.cluster.environment().random_id());
         }
         let attempts = AtomicU32::new(0);
         let attempt = |channel| {

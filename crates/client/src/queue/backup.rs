@@ -8,10 +8,10 @@ use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
 use super::{Queue, offset};
 use crate::Error;
-use crate::cluster::{Channel, PendingResponse, RESPONSE_BYTES_MAX, Timeouts};
+use crate::cluster::{Channel, RESPONSE_BYTES_MAX};
 
-/// How long one broker may take. An import reads every unfinished record.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(40);
+/// The extra time that a broker gets, because an import reads every unfinished record.
+const READ_TIME: Duration = Duration::from_secs(35);
 
 /// What [`Queue::import`] needs to restore one partition of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,12 +73,12 @@ impl Queue {
     /// If the queue does not exist, or the cluster is below the feature level `protection`.
     pub async fn export(&self, partition: PartitionId) -> Result<Option<ExportedQueue>, Error> {
         let request = v1::ExportQueueRequest { queue: self.wire_name(), partition: partition.0 };
-        let call = |mut client: QueueBackupServiceClient<_>| {
+        let call = |channel| {
             let request = request.clone();
-            async move { client.export_queue(request).await }
+            async move { service(channel).export_queue(request).await }
         };
         let v1::ExportQueueResponse { definition, hidden_exchanges, checkpoint } =
-            self.call_backup_service(call).await?;
+            self.calls.in_turn(READ_TIME, call).await?;
         let Some(checkpoint) = checkpoint else { return Ok(None) };
         let decode = |record: v1::UnfinishedRecord| {
             let v1::UnfinishedRecord { deliveries, failures, .. } = record;
@@ -119,27 +119,14 @@ impl Queue {
                 unfinished: checkpoint.unfinished.iter().map(encode).collect(),
             }),
         };
-        let call = |mut client: QueueBackupServiceClient<_>| {
+        let call = |channel| {
             let request = request.clone();
-            async move { client.import_queue(request).await }
+            async move { service(channel).import_queue(request).await }
         };
-        self.call_backup_service(call).await.map(drop)
+        self.calls.in_turn(READ_TIME, call).await.map(drop)
     }
+}
 
-    async fn call_backup_service<T: Send + 'static, F: PendingResponse<T>>(
-        &self,
-        call: impl Fn(QueueBackupServiceClient<Channel>) -> F + Send + Sync,
-    ) -> Result<T, Error> {
-        let (cluster, preferred) = (&self.calls.cluster, &self.calls.preferred);
-        let total = cluster.request_timeout() + ATTEMPT_TIMEOUT;
-        let attempt = |channel| {
-            call(
-                QueueBackupServiceClient::new(channel)
-                    .max_decoding_message_size(RESPONSE_BYTES_MAX),
-            )
-        };
-        cluster
-            .request_in_turn(preferred, Timeouts { per_broker: ATTEMPT_TIMEOUT, total }, attempt)
-            .await
-    }
+fn service(channel: Channel) -> QueueBackupServiceClient<Channel> {
+    QueueBackupServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }

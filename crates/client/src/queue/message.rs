@@ -121,8 +121,7 @@ impl Queue {
     }
 
     async fn send_request(&self, records: &[v1::Record]) -> Result<Vec<v1::SendResult>, Error> {
-        let entropy = &self.calls.cluster.environment().entropy;
-        let request_id = format!("{:016x}{:016x}", entropy.next(), entropy.next());
+        let request_id = self.calls.cluster.environment().random_id();
         let request =
             v1::SendRequest { queue: self.wire_name(), records: records.to_vec(), request_id };
         let results = call!(self.calls, send, request).await?.results;

@@ -114,12 +114,21 @@ impl Calls {
         wait: Duration,
         call: impl Fn(QueueServiceClient<Channel>, R) -> F + Send + Sync,
     ) -> Result<T, Error> {
-        let total = self.cluster.request_timeout() + wait;
-        let timeouts = Timeouts { per_broker: ATTEMPT_TIMEOUT + wait, total };
         let attempt = |channel| {
             let client = QueueServiceClient::new(channel);
             call(client.max_decoding_message_size(RESPONSE_BYTES_MAX), request.clone())
         };
+        self.in_turn(wait, attempt).await
+    }
+
+    /// Tries one broker after another. Each gets `extra` time in addition to the usual timeout.
+    async fn in_turn<T: Send + 'static, F: PendingResponse<T>>(
+        &self,
+        extra: Duration,
+        attempt: impl Fn(Channel) -> F + Send + Sync,
+    ) -> Result<T, Error> {
+        let total = self.cluster.request_timeout() + extra;
+        let timeouts = Timeouts { per_broker: ATTEMPT_TIMEOUT + extra, total };
         self.cluster.request_in_turn(&self.preferred, timeouts, attempt).await
     }
 }

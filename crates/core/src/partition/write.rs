@@ -53,13 +53,12 @@ pub(crate) fn unsealed<'a>(
     Ok(builder)
 }
 
-/// Encodes records as one uncompressed batch, which is not transactional.
+/// Encodes records as one uncompressed batch without a producer id.
 pub(crate) fn encode<'a>(
     records: impl IntoIterator<Item = &'a Record>,
-    sequence: Option<Sequence>,
     now: Timestamp,
 ) -> Result<Bytes, Error> {
-    unsealed(records, now)?.finish(Codec::None, sequence).map_err(invalid_batch)
+    unsealed(records, now)?.finish(Codec::None, None).map_err(invalid_batch)
 }
 
 /// Like [`encode`], for records whose senders a queue has checked.

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tidelog_proto::v1::{Record, RecordHeader};
-use tidelog_types::queue;
+use tidelog_types::queue::{self, MADE_UP_ID_PREFIX};
 
 /// The header with the exchange that a record was published to.
 pub const EXCHANGE: &str = "amqp.exchange";
@@ -15,9 +15,6 @@ pub const ROUTING_KEY: &str = "amqp.routing_key";
 
 /// The header with a record's [`Death`]s, as a JSON array that starts with the latest.
 pub(super) const HISTORY: &str = "dlq.history";
-
-/// The start of an id that a broker has made up.
-const MADE_UP_PREFIX: &str = "tidelog/";
 
 /// How often one queue has dead-lettered a record for one reason, like an entry of RabbitMQ's
 /// `x-death`.
@@ -74,7 +71,7 @@ pub(crate) fn remove_header(record: &mut Record, name: &str) {
 
 /// The id for a record that has none, made from a random text.
 pub(crate) fn made_up_id(random: &str) -> String {
-    format!("{MADE_UP_PREFIX}{random}")
+    format!("{MADE_UP_ID_PREFIX}{random}")
 }
 
 /// Whether a broker has made up `id`, for its own retries or for a dead letter. A consumer that
@@ -85,7 +82,8 @@ pub fn is_made_up(id: &[u8]) -> bool {
         rest.split(|byte| *byte == b'/').count() == 4
             && rest.iter().all(|byte| byte.is_ascii_digit() || *byte == b'/')
     };
-    id.starts_with(MADE_UP_PREFIX.as_bytes()) || id.strip_prefix(b"dead/").is_some_and(is_position)
+    id.starts_with(MADE_UP_ID_PREFIX.as_bytes())
+        || id.strip_prefix(b"dead/").is_some_and(is_position)
 }
 
 /// A hash of the parts of a record that its dead letter has too.

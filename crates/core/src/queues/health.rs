@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use tidelog_state::queue::ENTRIES_PER_QUEUE_MAX;
 use tidelog_types::queue::DropReason;
 
 use super::leader::QueueStatus;
@@ -24,11 +23,8 @@ pub(crate) fn warnings(core: &Core) -> Vec<String> {
 fn set_aside(status: &QueueStatus) -> Option<String> {
     let first = status.progress.set_aside.first()?;
     let (count, offset, reason) = (status.progress.set_aside_count, first.offset, &first.reason);
-    let blocks = if count >= ENTRIES_PER_QUEUE_MAX as u64 {
-        ", which fill its table and block it"
-    } else {
-        ""
-    };
+    let blocks =
+        if count >= status.entries_max as u64 { ", which fill its table and block it" } else { "" };
     Some(line(
         status,
         &format!("has set aside {count} record(s){blocks}, first offset {offset}: {reason}"),

@@ -18,7 +18,7 @@ use crate::dice::Dice;
 use crate::workload::{Failure, LOOK};
 
 /// How long the operator waits for one action.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Mix<'_> {
     pub(super) async fn operate(&self) {
@@ -26,7 +26,7 @@ impl Mix<'_> {
             let mut dice = self.dice("operator");
             while self.is_loading() {
                 sleep(dice.ms(500..4_000)).await;
-                let acted = timeout(PATIENCE, self.act(&mut dice)).await;
+                let acted = timeout(CALL_TIMEOUT, self.act(&mut dice)).await;
                 self.note(format_args!("operator: {acted:?}"));
             }
         };
@@ -99,7 +99,7 @@ impl Mix<'_> {
         let reader = self.client.reader().partition(DEAD_MIXED, PartitionId(0), from);
         let (mut reader, producer) = (reader.build().await?, self.producer().await);
         while self.is_loading() {
-            let Ok(letter) = timeout(PATIENCE, reader.recv()).await else { continue };
+            let Ok(letter) = timeout(CALL_TIMEOUT, reader.recv()).await else { continue };
             let letter = letter?.ok_or("the reader has ended")?;
             *next = letter.offset.next();
             self.check_dead_letter(&letter);

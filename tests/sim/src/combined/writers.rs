@@ -18,7 +18,7 @@ use crate::workload::LOOK;
 const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// How long a producer tries to write one record.
-const PATIENCE: Duration = Duration::from_secs(8);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The most records of a transaction that commits. One that aborts can exceed a length limit.
 const COMMITTED_MAX: u64 = 4;
@@ -80,8 +80,10 @@ impl Mix<'_> {
     pub(super) async fn transact(&self) {
         let mut dice = self.dice("teller");
         loop {
-            let builder = self.client.producer().delivery_timeout(PATIENCE);
-            let builder = builder.request_timeout(PATIENCE / 4).transaction_timeout(PATIENCE * 2);
+            let builder = self.client.producer().delivery_timeout(DELIVERY_TIMEOUT);
+            let builder = builder
+                .request_timeout(DELIVERY_TIMEOUT / 4)
+                .transaction_timeout(DELIVERY_TIMEOUT * 2);
             // This also aborts the previous producer's transaction.
             match builder.build_transactional("mixed-teller").await {
                 Ok(_) if !self.is_loading() => return,
@@ -98,8 +100,8 @@ impl Mix<'_> {
 
     pub(super) async fn producer(&self) -> Producer {
         loop {
-            let builder = self.client.producer().delivery_timeout(PATIENCE);
-            match builder.request_timeout(PATIENCE / 4).build().await {
+            let builder = self.client.producer().delivery_timeout(DELIVERY_TIMEOUT);
+            match builder.request_timeout(DELIVERY_TIMEOUT / 4).build().await {
                 Ok(producer) => return producer,
                 Err(_) => sleep(LOOK).await,
             }

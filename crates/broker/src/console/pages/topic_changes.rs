@@ -8,6 +8,7 @@ use tidelog_core::config::convert_units;
 use tidelog_core::{Error, invalid, limits};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{self, ConfigValue, create_topics_result, trim_partitions_result};
+use tidelog_types::queue::PROTECTION_CONFIG;
 
 use super::queues;
 use super::topics::{find, summary};
@@ -60,7 +61,7 @@ pub(in crate::console) async fn configure(call: &Call) -> Outcome {
             format!("Set {name} to {value}."),
         ),
     };
-    let can_delete = ["retention.", "cleanup.", "compaction.", "queue.protection"]
+    let can_delete = ["retention.", "cleanup.", "compaction.", PROTECTION_CONFIG]
         .iter()
         .any(|it| name.contains(it));
     let validate_only = can_delete && call.params.text("confirmed").is_empty();

@@ -71,57 +71,59 @@ impl Session {
                 unavailable("the cluster is forming".to_owned())
             }
             Phase::Running(cluster) => {
-                let offline = self.find_offline(&cluster).await;
-                let health = with_tls_problems(health_of(&cluster, offline).await, &self.core.tls);
+                let problems = self.find_problems(&cluster).await;
+                let health = with_tls_problems(health_of(&cluster, problems).await, &self.core.tls);
                 let warnings = self.core.security_warnings();
                 ClusterHealthResponse { warnings, ..self.with_outages(&cluster, health).await }
             }
         })
     }
 
-    async fn find_offline(&self, cluster: &Cluster) -> Offline {
+    async fn find_problems(&self, cluster: &Cluster) -> Problems {
         let machine = cluster.machine();
         let partitions = machine.live_partitions().map(|(group, _)| group);
-        let all = Offline {
-            groups: partitions.chain([RaftGroupId::METADATA]).collect(),
-            ..Offline::default()
+        let all = Problems {
+            offline: partitions.chain([RaftGroupId::METADATA]).collect(),
+            ..Problems::default()
         };
         // Another broker forwards this call only to learn about rebuilds, and cannot wait long.
         if !self.may_forward() {
             return all.without_writable(cluster, &Availability::local(&self.core, cluster).await);
         }
-        let offline =
+        let problems =
             all.without_writable(cluster, &Availability::survey(&self.core, cluster).await);
-        if offline.groups.is_empty() {
-            return offline;
+        if problems.offline.is_empty() {
+            return problems;
         }
         sleep(RECHECK_DELAY).await;
-        offline.without_writable(cluster, &Availability::survey(&self.core, cluster).await)
+        problems.without_writable(cluster, &Availability::survey(&self.core, cluster).await)
     }
 }
 
-/// The Raft groups that cannot take a write, and the brokers that some of them wait for.
+/// The problems that the brokers have reported.
 #[derive(Default)]
-struct Offline {
-    groups: BTreeSet<RaftGroupId>,
+struct Problems {
+    /// The Raft groups that cannot take a write.
+    offline: BTreeSet<RaftGroupId>,
+    /// The brokers that some of those Raft groups wait for.
     awaited: Vec<AwaitedBroker>,
     queue_warnings: Vec<String>,
 }
 
-impl Offline {
+impl Problems {
     fn without_writable(mut self, cluster: &Cluster, availability: &Availability) -> Self {
         let leader = |group| match group {
             RaftGroupId::METADATA => cluster.controller(),
             _ => cluster.leader_of(group).map(|(leader, _)| leader),
         };
         let leader = |group| leader(group).map(|node| node.broker);
-        self.groups.retain(|group| !availability.is_writable(*group, leader(*group)));
+        self.offline.retain(|group| !availability.is_writable(*group, leader(*group)));
         let queue_warnings = availability.queue_warnings.clone();
         Self { awaited: availability.awaited_brokers(), queue_warnings, ..self }
     }
 }
 
-async fn health_of(cluster: &Cluster, offline: Offline) -> ClusterHealthResponse {
+async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthResponse {
     let machine = cluster.machine();
     let live = cluster.live_brokers();
     let dead: Vec<_> =
@@ -136,7 +138,7 @@ async fn health_of(cluster: &Cluster, offline: Offline) -> ClusterHealthResponse
             }
             let number = number as u32;
             let group = RaftGroupId::new(topic.id, PartitionId(number));
-            if offline.groups.contains(&group) {
+            if problems.offline.contains(&group) {
                 leaderless.add(topic.name.as_str(), number);
             }
             if is_under_replicated(cluster, &live, group, partition) {
@@ -146,7 +148,7 @@ async fn health_of(cluster: &Cluster, offline: Offline) -> ClusterHealthResponse
     }
     let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|node| node.broker.0).collect::<Vec<_>>();
     let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.skewed_clocks()));
-    let has_controller = !offline.groups.contains(&RaftGroupId::METADATA);
+    let has_controller = !problems.offline.contains(&RaftGroupId::METADATA);
     let controller =
         cluster.controller().filter(|node| has_controller && live.contains(&node.broker));
     let links = cluster.node.one_way_links().into_iter();
@@ -180,7 +182,7 @@ async fn health_of(cluster: &Cluster, offline: Offline) -> ClusterHealthResponse
                 off => format!("; {off} brokers have clock skew"),
             },
             summarize_links(&one_way),
-            summarize_waits(&offline.awaited),
+            summarize_waits(&problems.awaited),
             if controller.is_none() { "; the metadata Raft group has no leader" } else { "" }
         ),
         broker_id: cluster.me.broker.0,
@@ -194,8 +196,8 @@ async fn health_of(cluster: &Cluster, offline: Offline) -> ClusterHealthResponse
         low_on_space_broker_ids: low,
         clock_off_broker_ids: off,
         one_way_links: one_way,
-        awaited_brokers: offline.awaited,
-        queue_warnings: offline.queue_warnings,
+        awaited_brokers: problems.awaited,
+        queue_warnings: problems.queue_warnings,
         ..ClusterHealthResponse::default()
     }
 }

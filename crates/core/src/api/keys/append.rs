@@ -69,7 +69,7 @@ async fn append_here(
         exhausted("too many bytes in flight for the broker (limits.in_flight_bytes): retry later")
     })?;
     if let Some(rules) = rules.content {
-        let batch = partition::encode(records(), None, core.now())?;
+        let batch = partition::encode(records(), core.now())?;
         validation::check(core, &call.cluster, &replica.topic, rules, &batch, call.deadline)
             .await?;
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 use tidelog_proto::v1;
 use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_state::queue::SHARE_NAMESPACE_PREFIX;
+use tidelog_state::queue::{ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PREFIX};
 use tidelog_types::{ErrorCode, FeatureLevel};
 
 use super::native::{name_of, open};
@@ -18,9 +18,6 @@ use crate::cluster::rejected;
 use crate::queues::{Binding, Destination, Exchange, Queue, Start, exchange_resource};
 use crate::security::audit::changes::Change;
 use crate::{Error, Session, invalid};
-
-/// The most unfinished records of a checkpoint. A queue tracks fewer.
-const UNFINISHED_MAX: usize = 60_000;
 
 pub(in crate::api) async fn export(
     session: &Session,
@@ -101,7 +98,7 @@ fn require_level(session: &Session) -> Result<(), Error> {
 }
 
 fn check_checkpoint(checkpoint: &v1::QueueCheckpoint) -> Result<(), Error> {
-    at_most(checkpoint.unfinished.len(), UNFINISHED_MAX, "unfinished records")?;
+    at_most(checkpoint.unfinished.len(), ENTRIES_PER_QUEUE_MAX, "unfinished records")?;
     let offsets = checkpoint.unfinished.iter().map(|record| record.offset);
     let offsets = [-1].into_iter().chain(offsets).chain([checkpoint.next_offset]);
     match offsets.is_sorted_by(|earlier, later| earlier < later) {

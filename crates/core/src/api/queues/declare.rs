@@ -2,6 +2,7 @@
 
 use tidelog_state::metadata::{Machine, NewQueueTopic, QueueChange};
 use tidelog_state::queue::{Delegator, NAME_BYTES_MAX};
+use tidelog_types::partitioner::KEY_HASH_CONFIG;
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, FeatureLevel, GroupName, TopicId};
 use tokio::time::Instant;
@@ -201,7 +202,7 @@ impl Queues {
         topic.configs = TOPIC_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let spreads_keys = new.settings.ordered && new.partitions > Some(1);
         if spreads_keys && cluster.machine().feature_level() >= FeatureLevel::PROTECTION {
-            topic.configs.extend([("key.hash".to_owned(), "murmur2".to_owned())]);
+            topic.configs.extend([(KEY_HASH_CONFIG.to_owned(), "murmur2".to_owned())]);
         }
         (topic.rotation, topic.unreachable) =
             ((session.core.env.node.entropy)() as u32, cluster.dead_brokers());

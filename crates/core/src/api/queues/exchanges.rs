@@ -112,7 +112,7 @@ impl Queues {
             let permits = permits.collect::<Result<Vec<_>, _>>()?;
             let mut sends = Vec::new();
             for ((target, _), permit) in targets.iter().zip(permits) {
-                let sent = target.enqueue(Ok(permit), target.accept(record.clone())).await;
+                let sent = target.enqueue(Ok(permit), || target.accept(record.clone())).await;
                 // A queue may be deleted at any time. Its copy is then gone with it.
                 sends.push(sent.map(|sent| match sent {
                     Err(error) if error.error_code() != Ok(ErrorCode::ResourceNotFound) => {

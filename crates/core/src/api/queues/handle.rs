@@ -75,7 +75,7 @@ impl QueueHandle {
     /// the partition has too many records queued.
     #[inline(never)]
     pub fn send(&self, record: Record) -> BoxFuture<'_, PendingSend> {
-        self.enqueue(self.permit(Route::Direct), self.accept(record)).boxed()
+        self.enqueue(self.permit(Route::Direct), || self.accept(record)).boxed()
     }
 
     /// Why the topic can delete unfinished records of the queue, if it can.
@@ -232,21 +232,24 @@ impl QueueHandle {
         self.accept_headers(record)
     }
 
-    /// Like [`QueueHandle::accept`], for a record whose size another queue has accepted.
+    /// Checks only the headers. A redrive uses this, because a dead letter may be larger than a new
+    /// record may be.
     pub(super) fn accept_headers(&self, mut record: Record) -> Result<Record, Error> {
         let machine = self.target.cluster.machine();
         incoming::accept_headers(&self.queues.session, &machine, &mut record).map(|()| record)
     }
 
-    /// Queues an accepted record. The result reports the first error, whichever step it is from.
+    /// Queues the record that `accept` returns, which runs only with a permit. The result reports
+    /// the first error, whichever step it is from.
     pub(super) async fn enqueue(
         &self,
         permit: Result<Permit<'_>, Error>,
-        record: Result<Record, Error>,
+        accept: impl FnOnce() -> Result<Record, Error>,
     ) -> PendingSend {
         let (session, Target { core, cluster, queue, .. }) = (&self.queues.session, &self.target);
         let queued = async {
-            let (permit, record) = (permit?, record?);
+            let permit = permit?;
+            let record = accept()?;
             let deadline = Instant::now() + limits::QUEUE_TIMEOUT;
             session.wait_for_quota(QuotaKey::ProduceRate, deadline).await?;
             session.charge(QuotaKey::ProduceRate, record.encoded_len());

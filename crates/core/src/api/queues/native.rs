@@ -141,14 +141,15 @@ pub(in crate::api) async fn send(
     let has_window = queue.queue().settings.dedup_window_ms.is_some();
     let mut sends = Vec::new();
     for (index, record) in request.records.into_iter().enumerate() {
-        let record = queue.accept(record).map(|mut record| {
+        let accept = || {
+            let mut record = queue.accept(record)?;
             let has_id = header(&record, ID).is_some_and(|id| !id.is_empty());
             if has_window && !has_id && !request.request_id.is_empty() {
                 set_header(&mut record, ID, made_up_id(&format!("{}/{index}", request.request_id)));
             }
-            record
-        });
-        sends.push(queue.enqueue(queue.permit(Route::Direct), record).await);
+            Ok(record)
+        };
+        sends.push(queue.enqueue(queue.permit(Route::Direct), accept).await);
     }
     let results = join_all(sends).await.into_iter().map(|sent| match sent {
         Ok((partition, offset)) => v1::SendResult { partition, offset, error: None },

@@ -134,7 +134,7 @@ impl QueueHandle {
                 if revived.get(index) == Some(&1) {
                     held.settle(Action::Ack);
                 } else {
-                    let copy = self.accept_headers(without_dead_letter_headers(record));
+                    let copy = || self.accept_headers(without_dead_letter_headers(record));
                     sends.push(self.enqueue(self.permit(Route::Direct), copy).await);
                     copied.push(held);
                 }

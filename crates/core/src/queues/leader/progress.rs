@@ -25,6 +25,8 @@ pub(crate) struct QueueStatus {
     pub(crate) queue: Arc<Queue>,
     pub(crate) partition: PartitionId,
     pub(crate) progress: QueuePartition,
+    /// The size of the queue's table, which is smaller while other queues fill the partition's.
+    pub(crate) entries_max: usize,
     /// When this leader last dropped a record, by reason.
     pub(crate) dropped_at: BTreeMap<DropReason, Instant>,
     /// When it last read a record whose key belongs in another partition.
@@ -125,6 +127,7 @@ impl ActiveQueue {
             queue: Arc::clone(queue),
             partition,
             progress: self.progress(cx),
+            entries_max: self.entries_max,
             dropped_at: self.reported.dropped_at.clone(),
             misplaced_at: self.reported.misplaced_at,
         }

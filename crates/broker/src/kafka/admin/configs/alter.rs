@@ -9,6 +9,8 @@ use tidelog_kafka::messages::{
     alter_configs as replacing, incremental_alter_configs as incremental,
 };
 use tidelog_types::ErrorCode;
+use tidelog_types::partitioner::KEY_HASH_CONFIG;
+use tidelog_types::queue::PROTECTION_CONFIG;
 
 use super::broker_names::{broker_name, topic_name};
 use super::spelling::{items, join, normalize};
@@ -33,7 +35,7 @@ const THROTTLE_RATES: [&str; 3] = [
 
 /// The configs that `AlterConfigs` keeps unless it names them. The broker sets them for a queue, so a
 /// tool that manages a topic's configs does not know them, and would remove them by accident.
-const KEPT_FOR_QUEUES: [&str; 2] = ["key.hash", "queue.protection"];
+const KEPT_FOR_QUEUES: [&str; 2] = [KEY_HASH_CONFIG, PROTECTION_CONFIG];
 
 /// An operation on one config.
 #[derive(Clone, Copy, Debug)]

@@ -58,8 +58,7 @@ impl Session {
         let Ok(cluster) = self.core.cluster() else { return Vec::new() };
         let machine = cluster.machine();
         let queues = machine.queues().from_name(&QualifiedName::new(SHARE_NAMESPACE_PREFIX, ""));
-        let queues =
-            queues.take_while(|queue| queue.name.namespace.starts_with(SHARE_NAMESPACE_PREFIX));
+        let queues = queues.take_while(|queue| queue.is_of_share_group());
         let names: BTreeSet<_> = queues.map(|queue| &queue.group).collect();
         let visible = names.into_iter().filter(|name| {
             self.may_describe(Resource::Group(name.as_str()))
