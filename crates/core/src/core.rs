@@ -12,23 +12,22 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::activity::Activity;
-use crate::api::keys::Gates;
-use crate::api::schemas::ParsedSchemas;
 use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
-use crate::bootstrap::identity::Identity;
 use crate::cluster::Cluster;
 use crate::config::{AuthorizationMode, Config, KafkaConfig, Settings};
-use crate::coordinator::transactions::Completions;
-use crate::coordinator::{Lags, Sessions};
+use crate::counters::Counters;
 use crate::environment::Environment;
+use crate::groups::coordinator::{Lags, Sessions};
+use crate::identity::Identity;
 use crate::index::{self, Index};
-use crate::limits;
+use crate::keys::Gates;
 use crate::limits::budget::Budget;
-use crate::metrics::counters::Counters;
 use crate::queues::QueueRuntime;
+use crate::schemas::ParsedSchemas;
 use crate::security::{Security, audit};
-use crate::{GaugeGuard, KafkaCounters, Tls, metrics};
+use crate::transactions::coordinator::Completions;
+use crate::{GaugeGuard, KafkaCounters, Tls, limits, metrics};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 #[derive(Debug)]

@@ -15,12 +15,11 @@ use tidelog_types::FeatureLevels;
 
 use uuid::Uuid;
 
-use crate::cluster::view::OpenMap;
 use crate::config::Config;
 #[cfg(tidelog_faults)]
 use crate::faults::{Faults, FaultyDisk};
-use crate::index::DiskMaps;
 use crate::limits;
+use crate::maps::{DiskMaps, OpenMap};
 use crate::network::{Network, TcpNetwork};
 
 /// A broker's access to the network, disk, clock and randomness.

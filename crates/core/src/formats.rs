@@ -3,7 +3,7 @@
 use tidelog_log::formats;
 use tidelog_state::{group, metadata, partition};
 
-use crate::bootstrap::identity;
+use crate::identity;
 
 /// A versioned file or wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -57,61 +57,78 @@
 //! - All I/O, time and randomness come from the [`Environment`], so a simulation is repeatable.
 
 pub mod activity;
-mod api;
+pub mod admin;
 pub mod auth;
 mod bootstrap;
+mod calls;
+mod causes;
 mod cluster;
 pub mod config;
 mod controller;
 mod coordinator;
 mod core;
+mod counters;
 #[cfg(test)]
 mod docs_test;
 mod environment;
 #[cfg(tidelog_faults)]
 pub mod faults;
+mod fetch;
 mod formats;
+mod groups;
+mod identity;
 mod index;
+mod keys;
 pub mod limits;
+mod maps;
 mod metrics;
 mod network;
+mod operations;
 mod partition;
 mod peer;
+mod produce;
 pub mod queues;
 mod replicas;
+mod request;
+pub mod schemas;
 mod security;
 mod session;
+mod startup_error;
 mod tasks;
 mod tls;
+mod topics;
+mod transactions;
 
-pub use api::fetch::{Fetched, READ_BYTES_MIN, Reader, Start};
-pub use api::groups::kafka as kafka_groups;
-pub use api::lookup::{Found, Lookup};
-pub use api::metadata::layout::{BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef};
-pub use api::produce::{Ack, Appender, InTransaction};
-pub use api::security::PasswordChange;
-pub use api::transactions::kafka::TransactionRef;
-pub use api::{PartitionRef, admin, exhausted, invalid, isolation, schemas, size, time};
 pub use bootstrap::DataDir;
-pub use bootstrap::error::{RunError, StartError};
 pub use bootstrap::formation::FormationError;
-pub use bootstrap::identity::{Identity, IdentityError};
 pub use cluster::log_names::WithTopicNames;
-pub use cluster::view::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
 pub use config::{Config, Settings};
-pub use coordinator::transactions::Enlistment;
+pub use counters::GaugeGuard;
 pub use environment::{Environment, LogFilter, software};
+pub use fetch::lookup::{Found, Lookup};
+pub use fetch::reader::{Fetched, READ_BYTES_MIN, Reader, Start};
 pub use formats::{Format, formats};
+pub use groups::kafka as kafka_groups;
+pub use identity::{Identity, IdentityError};
 pub use limits::budget::{Budget, Reservation};
+pub use maps::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
 pub use metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
-pub use metrics::counters::GaugeGuard;
 pub use metrics::kafka::KafkaCounters;
 pub use network::{BoundNetwork, Endpoint, Listener, ListenerName, Network, TcpNetwork};
+pub use produce::{Ack, Appender, InTransaction};
+pub use request::{PartitionRef, exhausted, invalid, isolation, size, time};
+pub use security::calls::PasswordChange;
 pub use security::{Authenticator, ScramExchange, Transport};
 pub use session::Session;
+pub use startup_error::{RunError, StartError};
 pub use tidelog_proto::v1::Error;
 pub use tidelog_raft::BoxedIo;
 pub use tidelog_state::metadata::Software;
 pub use tls::{Negotiated, PeerCertificate, Tls, TlsListener};
+pub use topics::metadata::layout::{
+    BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef,
+};
+pub use transactions::coordinator::Enlistment;
+pub use transactions::kafka::TransactionRef;
 
 pub use self::core::Core;

@@ -32,11 +32,11 @@ use tidelog_types::{BrokerId, FeatureLevel, Incarnation, NodeId, canary};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use crate::bootstrap::handshake::Handshake;
-use crate::bootstrap::identity::{self, Identity, IdentityError};
-use crate::bootstrap::join;
+use super::handshake::Handshake;
+use super::join;
 use crate::config::{Config, InitialBroker};
 use crate::environment::Environment;
+use crate::identity::{self, Identity, IdentityError};
 
 /// The interval between rounds of handshakes.
 const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(200);

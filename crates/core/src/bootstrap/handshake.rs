@@ -21,11 +21,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use crate::bootstrap::formation;
-use crate::bootstrap::identity::Identity;
+use super::formation;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::environment::Environment;
+use crate::identity::Identity;
 
 /// The timeout of one attempt to catch up with the cluster metadata.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -22,15 +22,15 @@ use tidelog_types::{BrokerId, ErrorCode, Incarnation, NodeId};
 use tokio::time::sleep;
 use tracing::{debug, info};
 
-use crate::bootstrap::formation::{self, Decision};
-use crate::bootstrap::handshake::Handshake;
-use crate::bootstrap::identity::Identity;
-use crate::bootstrap::registry::Advertised;
+use super::formation::{self, Decision};
+use super::handshake::Handshake;
+use super::registry::Advertised;
 use crate::cluster::Cluster;
+use crate::cluster::connections::Peers;
+use crate::cluster::forward::ForwardError;
 use crate::config::Config;
 use crate::environment::Environment;
-use crate::peer::connections::Peers;
-use crate::peer::forward::ForwardError;
+use crate::identity::Identity;
 use tidelog_proto::v1::CommandRequest;
 
 /// The timeout for a metadata command that a joining broker sends to the controller through one of

@@ -4,10 +4,8 @@
 //! so a broker with a wiped disk never votes under its old identity. Then `run` opens the metadata
 //! Raft group and starts the background tasks, and `registry` publishes the broker's addresses.
 
-pub(crate) mod error;
 pub(crate) mod formation;
 pub(crate) mod handshake;
-pub(crate) mod identity;
 mod join;
 mod registry;
 mod run;
@@ -18,13 +16,13 @@ use futures_util::future::BoxFuture;
 use tidelog_log::disk::{DataLock, LockError};
 use tidelog_types::BrokerId;
 
-use self::error::StartError;
 use self::formation::{Bootstrapped, FormationError, bootstrap};
 use self::handshake::Handshake;
-use self::identity::{Identity, IdentityError};
 use crate::auth::Authorizer;
 use crate::config::{Config, Settings};
 use crate::environment::{Environment, create_dir_all};
+use crate::identity::{Identity, IdentityError};
+use crate::startup_error::StartError;
 use crate::{Core, Tls};
 
 /// An open data directory. It stays locked until this is dropped.

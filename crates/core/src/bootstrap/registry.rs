@@ -11,12 +11,12 @@ use tidelog_types::{BrokerId, ErrorCode, FeatureLevels, Incarnation, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use crate::bootstrap::formation;
-use crate::bootstrap::handshake::Handshake;
-use crate::bootstrap::identity::Identity;
+use super::formation;
+use super::handshake::Handshake;
 use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
 use crate::environment::Environment;
+use crate::identity::Identity;
 use crate::network::Endpoint;
 
 /// The delay between attempts.

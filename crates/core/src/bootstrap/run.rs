@@ -17,22 +17,21 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{error, warn};
 
-use super::error::RunError;
 use super::formation::{self, Bootstrapped, bootstrap};
-use super::identity::Identity;
 use super::registry::{self, Advertised};
 use super::{handshake, join};
+use crate::cluster::connections::Peers;
 use crate::cluster::view::View;
 use crate::cluster::{Cluster, connectivity};
 use crate::config::{Config, HostPort};
 use crate::controller::{drainer, voters};
-use crate::coordinator;
 use crate::core::{Core, Phase};
+use crate::identity::Identity;
 use crate::network::Endpoint;
-use crate::peer::connections::Peers;
-use crate::queues;
 use crate::replicas::{journal, leaders, reassignment, reconcile, repair};
 use crate::security::{self, audit};
+use crate::startup_error::RunError;
+use crate::{groups, queues, transactions};
 
 /// The subdirectory of the data directory that holds the read-optimized copy of the metadata (see
 /// `cluster::view`).
@@ -105,9 +104,10 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(connectivity::log_changes(Arc::clone(&cluster))));
     tasks.spawn(never_fails(voters::follow(Arc::clone(&cluster))));
     tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config().clone())));
-    tasks.spawn(never_fails(coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));
-    let transactions = coordinator::transactions::maintain(Arc::clone(&core), Arc::clone(&cluster));
+    tasks
+        .spawn(never_fails(groups::coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(groups::coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));
+    let transactions = transactions::coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster));
     tasks.spawn(never_fails(transactions));
     tasks.spawn(never_fails(queues::leader::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(queues::delete_orphans(Arc::clone(&core), Arc::clone(&cluster))));

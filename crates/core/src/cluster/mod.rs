@@ -1,10 +1,15 @@
 //! This broker's handle on the cluster: looks up brokers and partition leaders, and proposes
 //! metadata changes to the controller (the leader of the metadata Raft group).
 
+pub(crate) mod connections;
 pub(crate) mod connectivity;
+pub(crate) mod down_brokers;
+pub(crate) mod forward;
+pub(crate) mod hosted;
 pub(crate) mod log_names;
 pub(crate) mod producer_ids;
 mod propose;
+pub(crate) mod route;
 pub(crate) mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,15 +24,15 @@ use tidelog_types::{BrokerId, ErrorCode, NodeId, PartitionId, RaftGroupId, Topic
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
+use self::connections::Peers;
+use self::down_brokers::DownBrokers;
+use self::hosted::{Hosted, Replica, ReplicaState};
+use self::producer_ids::ProducerIds;
 pub(crate) use self::propose::{rejected, unexpected};
-use crate::bootstrap::identity::Identity;
-use crate::cluster::producer_ids::ProducerIds;
-use crate::cluster::view::View;
+use self::view::View;
 use crate::config::Config;
-use crate::controller::down_brokers::DownBrokers;
+use crate::identity::Identity;
 use crate::network::Endpoint;
-use crate::peer::connections::Peers;
-use crate::replicas::hosted::{Hosted, Replica, ReplicaState};
 
 /// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -2,6 +2,5 @@
 //! off drained and dead brokers, and choose the voters of the metadata Raft group. Every decision
 //! is a metadata command, so a new controller continues where the old one stopped.
 
-pub(crate) mod down_brokers;
 pub(crate) mod drainer;
 pub(crate) mod voters;

@@ -1,22 +1,11 @@
-//! Consumer group and transaction coordination on this broker.
+//! Finds the coordinator of a consumer group or a transactional id.
 //!
-//! A group's id is hashed to one coordinator, which is a partition of an internal topic. The
-//! coordinator's leader tracks heartbeats, expires members, follows topic changes and measures lag.
-//! Transactional ids are hashed to the same coordinators, see [`transactions`].
+//! An id is hashed to one coordinator, which is a partition of an internal topic. `groups` and
+//! `transactions` hold what the coordinator's leader does.
 
-mod expiry;
-mod kafka;
-mod lag;
-pub(crate) mod new_partitions;
 mod resolve;
-mod sessions;
-pub(crate) mod transactions;
 
-pub(crate) use expiry::maintain;
-pub(crate) use kafka::{Delivery, KafkaMemory};
-pub(crate) use lag::{Lags, measure};
 pub(crate) use resolve::{check_pattern, compile as compile_pattern, resolve};
-pub(crate) use sessions::Sessions;
 
 use std::sync::Arc;
 
@@ -31,8 +20,8 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::cluster::Cluster;
+use crate::cluster::hosted::ReplicaState;
 use crate::core::Core;
-use crate::replicas::hosted::ReplicaState;
 use tidelog_types::partitioner::partition_for_key;
 
 /// A coordinator that this broker leads and is ready to serve.

@@ -16,9 +16,9 @@ use tracing::debug;
 use super::rows::Position;
 use super::step::{Selection, Step};
 use super::{Lookup, Removed, Scope, scope, store, sweep, unavailable};
-use crate::api::position::read_error;
 use crate::cluster::Cluster;
-use crate::replicas::hosted::Replica;
+use crate::cluster::hosted::Replica;
+use crate::partition::position::read_error;
 use crate::{Core, Error};
 
 /// How many bytes are read from the log in one step.

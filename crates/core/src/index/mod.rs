@@ -12,7 +12,6 @@
 //! | `rows`, `keys` | the format of the rows, and the lookups |
 //! | `sweep` | deletes obsolete rows |
 //! | `store` | opens the store, and replaces it after a failure |
-//! | `fjall_map` | the store on disk |
 //!
 //! # Invariants
 //!
@@ -22,7 +21,6 @@
 //! - A lookup covers the log up to the offset that the caller names, or it fails.
 //! - Keys are indexed only below the last stable offset, and never from aborted transactions.
 
-mod fjall_map;
 mod indexer;
 mod keys;
 mod rows;
@@ -42,7 +40,6 @@ use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::fjall_map::DiskMaps;
 pub(crate) use self::keys::{IndexKey, KeyRow};
 use self::rows::Position;
 pub(crate) use self::rows::Rows;

@@ -6,8 +6,8 @@ use super::catalogue as m;
 use super::page::Page;
 use crate::cluster::Cluster;
 use crate::core::Core;
+use crate::counters::ByCode;
 use crate::limits;
-use crate::metrics::counters::ByCode;
 
 /// Writes the metrics that exist even before the broker has found its cluster.
 pub(super) fn show(page: &mut Page, core: &Core) {

@@ -7,7 +7,7 @@ use crate::core::Core;
 use crate::limits;
 
 /// Writes the group metrics from the last lag measurement, and requests a new one. See
-/// [`crate::coordinator::Lags`].
+/// [`crate::groups::coordinator::Lags`].
 pub(super) fn show(page: &mut Page, core: &Core, cluster: &std::sync::Arc<Cluster>) {
     let led = cluster.led_coordinators();
     let groups: Vec<_> = led.iter().flat_map(|led| led.coordinator.groups()).collect();

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use tidelog_types::sync::MutexExt;
 
 use super::catalogue as m;
-use super::counters::{Counter, Gauge, GaugeGuard};
 use super::page::Page;
+use crate::counters::{Counter, Gauge, GaugeGuard};
 
 /// The counters that the Kafka front end updates.
 #[derive(Debug, Default)]

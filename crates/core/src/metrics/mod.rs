@@ -9,7 +9,6 @@
 
 mod broker;
 mod catalogue;
-pub(crate) mod counters;
 mod groups;
 pub(crate) mod kafka;
 mod page;

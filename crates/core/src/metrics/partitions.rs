@@ -5,9 +5,9 @@ use tidelog_types::{NodeId, Term};
 
 use super::catalogue as m;
 use super::page::Page;
-use crate::api::cluster::health::is_under_replicated;
 use crate::cluster::Cluster;
 use crate::limits;
+use crate::operations::health::is_under_replicated;
 
 /// How many replicas are read before the task yields to the runtime.
 const REPLICAS_PER_YIELD: usize = 256;

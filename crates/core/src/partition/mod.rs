@@ -4,10 +4,9 @@
 //! - `placement` maps a key to its partition.
 //! - `write` encodes records, and appends them through the partition's leader.
 
-mod permit;
 mod placement;
+pub(crate) mod position;
 mod write;
 
-pub(crate) use self::permit::{Permit, Route};
 pub(crate) use self::placement::{key_placement, partition_of};
 pub(crate) use self::write::{Sequence, append, encode, encode_for_queue, unsealed};

@@ -14,8 +14,8 @@ use tidelog_types::{
 };
 use tokio::time::Instant;
 
-use crate::api::produce::{self, InTransaction, invalid_batch};
 use crate::cluster::Cluster;
+use crate::produce::{self, InTransaction, invalid_batch};
 use crate::{Core, Error, Session, limits};
 
 /// Extra time after a forwarded write's deadline, so that the leader's own timeout error can arrive.

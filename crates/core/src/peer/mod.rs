@@ -7,9 +7,7 @@
 
 mod activity;
 mod admission;
-pub(crate) mod connections;
 pub(crate) mod controller;
-pub(crate) mod forward;
 mod health;
 pub(crate) mod propagation;
 mod queues;

@@ -13,8 +13,8 @@ use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionNumber, Tr
 use tidelog_types::{GroupName, ProducerEpoch, ProducerId, RaftGroupId, TransactionalId};
 use tonic::{Request, Response, Status};
 
-use crate::api::transactions::transactional_id;
-use crate::coordinator::transactions::{Enlistment, LocalTransaction, write_markers};
+use crate::transactions::coordinator::{Enlistment, LocalTransaction, write_markers};
+use crate::transactions::transactional_id;
 use crate::{Core, Error, invalid};
 
 /// The service on the internal listener.

@@ -18,6 +18,7 @@
 //! - An accepted record is waiting, leased, acked, dead-lettered, or counted as dropped.
 //! - Every operation between brokers is safe to retry.
 
+pub(crate) mod calls;
 mod headers;
 pub(crate) mod health;
 pub(crate) mod leader;
@@ -36,6 +37,10 @@ pub use tidelog_state::queue::{
 use tidelog_types::queue::DropReason;
 use tidelog_types::{ErrorCode, RaftGroupId};
 
+pub use self::calls::{
+    Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues,
+    Redriven, share_groups,
+};
 pub use self::headers::{
     Death, EXCHANGE, ROUTING_KEY, deaths, header, is_made_up, set_header, text_header,
 };
@@ -48,11 +53,7 @@ pub use self::relay::credit::Credit;
 pub use self::relay::holder::{Held, Holder};
 pub use self::relay::receive::ReceiveOptions;
 use crate::Error;
-pub use crate::api::queues::{
-    Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues,
-    Redriven, share_groups,
-};
-use crate::metrics::counters::{Counter, Gauge};
+use crate::counters::{Counter, Gauge};
 use crate::tasks::Tasks;
 
 /// The queue state of one broker.

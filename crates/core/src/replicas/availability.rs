@@ -17,8 +17,8 @@ use tidelog_types::{BrokerId, RaftGroupId};
 use tokio::task::yield_now;
 use tracing::debug;
 
-use super::hosted::Replica;
 use crate::cluster::Cluster;
+use crate::cluster::hosted::Replica;
 use crate::{Core, queues};
 
 /// How long another broker may take to report. It is short because health checks must also work

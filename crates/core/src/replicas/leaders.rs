@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::cluster::Cluster;
+use crate::cluster::hosted::Replica;
 use crate::core::Core;
-use crate::replicas::hosted::Replica;
 
 /// How long the broker at first waits to collect new leaderships into one report to the controller.
 /// Many Raft groups often elect leaders at once, and each report makes every broker scan all its

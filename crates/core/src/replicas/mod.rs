@@ -4,7 +4,6 @@
 //! Requests find a replica in `hosted`.
 
 pub(crate) mod availability;
-pub(crate) mod hosted;
 pub(crate) mod journal;
 pub(crate) mod leaders;
 pub(crate) mod reassignment;

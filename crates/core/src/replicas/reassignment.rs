@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::cluster::Cluster;
-use crate::replicas::hosted::Replica;
+use crate::cluster::hosted::Replica;
 
 /// The most partitions whose Raft membership this broker changes concurrently. A higher value
 /// finishes moves faster, and a lower one disturbs clients less.

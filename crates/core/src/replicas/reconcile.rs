@@ -25,11 +25,10 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use super::repair;
-use crate::cluster::log_names;
-use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
+use crate::cluster::hosted::{BatchRules, Replica, ReplicaState};
+use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, log_names};
 use crate::config::{Config, LimitsConfig};
 use crate::partition::key_placement;
-use crate::replicas::hosted::{BatchRules, Replica, ReplicaState};
 
 /// How many replicas are opened concurrently. Replicas that are created together share disk syncs,
 /// so a lower value needs more syncs in total. A higher value delays disk reads.

@@ -13,8 +13,8 @@ use tidelog_types::RaftGroupId;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use crate::cluster::hosted::ReplicaState;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
-use crate::replicas::hosted::ReplicaState;
 
 /// The initial and maximum delay between repair attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

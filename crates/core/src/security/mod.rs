@@ -27,10 +27,12 @@
 
 pub(crate) mod audit;
 mod authenticator;
+pub(crate) mod calls;
 pub(crate) mod denials;
 pub(crate) mod login;
 pub(crate) mod oidc;
 mod passwords;
+pub(crate) mod permit;
 pub(crate) mod policy;
 pub(crate) mod quotas;
 pub(crate) mod revocation;
@@ -51,7 +53,7 @@ use self::throttle::LoginThrottle;
 use crate::Core;
 use crate::cluster::Cluster;
 use crate::config::AuthorizationMode;
-use crate::metrics::counters::{Counter, Gauge};
+use crate::counters::{Counter, Gauge};
 use crate::tls::warnings::Warnings;
 
 /// The security state of one broker.

@@ -13,8 +13,8 @@ use tidelog_types::sync::MutexExt;
 use tidelog_types::user::QuotaKey;
 use tokio::time::{Instant, sleep};
 
+use crate::counters::Gauge;
 use crate::limits::{QUOTA_DELAY_MAX, RETRY_AFTER};
-use crate::metrics::counters::Gauge;
 use crate::{Core, Error, GaugeGuard, Session};
 
 /// How often a throttled request looks at its quota again, in case the quota was raised.

@@ -18,10 +18,10 @@ use tidelog_types::sync::MutexExt;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::counters::Gauge;
 use crate::limits::{
     LOGIN_FAILURE_DELAY, LOGIN_HASH_INTERVAL, LOGIN_WAIT_MAX, LOGINS_MAX, LOGINS_PER_SOURCE_MAX,
 };
-use crate::metrics::counters::Gauge;
 use crate::{Environment, Error, GaugeGuard, exhausted};
 
 /// A queue of attempts. It holds the time before which the next attempt may not start.

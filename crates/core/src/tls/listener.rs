@@ -18,7 +18,7 @@ use tracing::{debug, error, info, warn};
 use super::PeerCertificate;
 use super::warnings::Warnings;
 use crate::config::{ClientAuth, ListenerTls, Settings, TlsMode};
-use crate::metrics::counters::{Counter, Gauge};
+use crate::counters::{Counter, Gauge};
 use crate::{Endpoint, GaugeGuard, StartError, limits};
 
 /// A listener whose `tls.mode` is not `off`.

@@ -10,9 +10,7 @@
 //! The view is derived from the metadata state machine. It is rebuilt if the map cannot be opened
 //! or read, or if at startup it reflects a different log entry than the state machine does.
 
-mod map;
 mod rows;
-mod sled_map;
 
 use std::io;
 use std::path::PathBuf;
@@ -28,13 +26,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-#[cfg(test)]
-pub(crate) use map::check_map;
-pub use map::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put};
 pub(crate) use rows::describe_configs;
-pub use sled_map::SledMaps;
 
 use crate::environment::Environment;
+use crate::maps::{Map, MemoryMap, Put};
 
 const FORMAT: u32 = 1;
 const META: &[u8] = b"meta";

@@ -6,7 +6,8 @@ use prost::Message;
 use tidelog_proto::v1;
 use tidelog_state::metadata::{Broker, ConfigScope, ConfigSource, Machine, ScopedConfig, Topic};
 
-use super::{BROKERS, CLUSTER, Put, TOPICS};
+use super::{BROKERS, CLUSTER, TOPICS};
+use crate::maps::Put;
 
 /// The key of a topic's row.
 pub(super) fn topic_key(name: &str) -> Vec<u8> {

@@ -12,7 +12,7 @@ use tidelog_types::{FeatureLevel, Offset, ProducerId};
 
 use super::Context;
 use crate::Error;
-use crate::api::position::{read_error, wait_until_readable};
+use crate::partition::position::{read_error, wait_until_readable};
 use crate::queues::{Queue, interrupted};
 
 /// About how much of the log before an offset is searched for open transactions.

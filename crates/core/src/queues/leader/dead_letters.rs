@@ -15,13 +15,13 @@ use tidelog_types::{ErrorCode, Offset, PartitionId, Timestamp, queue};
 use super::Context;
 use crate::auth::{Operation, Resource};
 use crate::config::AuthorizationMode;
-use crate::partition::{Permit, Route};
 use crate::queues::headers::HISTORY;
 use crate::queues::relay::publisher::{Published, publish};
 use crate::queues::{
     DeadLetterTarget, Death, EXCHANGE, Queue, QueueId, ROUTING_KEY, deaths, deleted, number_header,
     set_header, text_header, topic_name,
 };
+use crate::security::permit::{Permit, Route};
 use crate::{Error, invalid};
 
 /// The most deaths that a record remembers.
@@ -130,7 +130,7 @@ fn targets(cx: &Context, from: &Queue, letter: &Record) -> Result<Vec<(Arc<Queue
             if !name.is_empty() && tables.exchange(&exchange).is_none() {
                 return Err(missing("exchange", name));
             }
-            let routed = crate::api::queues::route(tables, &exchange, letter).into_iter();
+            let routed = crate::queues::calls::route(tables, &exchange, letter).into_iter();
             let target = |(queue, hop)| match hop {
                 Hop::Binding => Ok((queue, Route::Delegated)),
                 _ if name.is_empty() && routing_key.is_some() => named(&queue, Route::Delegated),

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::unstable_ids::UnstableIds;
 use super::{Context, Job, Reply};
-use crate::api::position::{fresh_view, resolve, wait_until_readable};
+use crate::partition::position::{fresh_view, resolve, wait_until_readable};
 use crate::queues::{QueueId, deleted, header, interrupted, is_made_up};
 use crate::{Core, Error, index, invalid, limits, partition};
 

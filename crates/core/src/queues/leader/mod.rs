@@ -46,8 +46,8 @@ use tokio::time::timeout;
 
 pub(crate) use self::progress::{ProgressBoard, QueueStatus};
 use super::{Queue, QueueId, deleted, interrupted};
-use crate::api::position::serving;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
+use crate::partition::position::serving;
 use crate::{Core, Error, invalid};
 
 /// How often the broker restarts the dispatchers that have ended, if no call or metadata change

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::stored::{Decoder, Stored};
-use crate::api::position::read_error;
 use crate::partition::key_placement;
+use crate::partition::position::read_error;
 use crate::{Error, Reservation};
 
 /// How many bytes are read from the log at a time.

@@ -12,7 +12,7 @@ use tidelog_types::batch::SharedBatch;
 use tidelog_types::{ErrorCode, Offset, Timestamp};
 
 use super::Context;
-use crate::api::position::read_error;
+use crate::partition::position::read_error;
 use crate::queues::interrupted;
 use crate::{Error, index, limits};
 

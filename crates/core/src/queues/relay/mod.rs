@@ -22,9 +22,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Queue, deleted, interrupted, leader};
 use crate::cluster::Cluster;
-use crate::limits::Backoff;
-use crate::peer::forward::Rpc;
-use crate::{Core, Error, limits};
+use crate::cluster::forward::Rpc;
+use crate::limits::{self, Backoff};
+use crate::{Core, Error};
 
 /// The timeout of one attempt, apart from the time for which it asks the leader to wait.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);

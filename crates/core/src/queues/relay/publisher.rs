@@ -17,8 +17,9 @@ use tokio::time::{Instant, timeout};
 
 use super::{ATTEMPT_TIMEOUT, Target, malformed};
 use crate::cluster::Cluster;
-use crate::partition::{self, Permit, Sequence};
+use crate::partition::{self, Sequence};
 use crate::queues::{Overflow, Queue, Start, deleted, header, made_up_id, set_header};
+use crate::security::permit::Permit;
 use crate::{Core, Error, limits};
 
 /// The size at which a batch is full, unless the topic allows less.

@@ -25,8 +25,8 @@ pub(crate) use self::event::{Event, EventKind};
 pub(crate) use self::writer::{flush, write};
 use crate::Core;
 use crate::config::AuthorizationMode;
+use crate::counters::Counter;
 use crate::limits::AUDIT_QUEUE_BYTES_MAX;
-use crate::metrics::counters::Counter;
 
 /// How many different failures are reported per minute. Further ones are only counted by kind.
 const REPEATS_MAX: usize = 1_000;

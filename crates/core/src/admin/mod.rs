@@ -1,0 +1,111 @@
+//! Admin calls with plain types and Kafka's semantics, for the Kafka front end.
+//!
+//! An [`Admin`] serves one request, whose items share a deadline. Each method handles one item, so
+//! a request can have any number of them. Reads go through an [`AdminView`], which is one
+//! consistent state of the metadata.
+//!
+//! Kafka sends these requests to its controller. Here any broker accepts them: it proposes changes
+//! to the controller, and forwards a leadership transfer to the partition's leader.
+//!
+//! Internal topics don't exist for these calls.
+
+mod leaders;
+mod topics;
+mod view;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tidelog_state::metadata::{Command, ConfigScope, Machine, Outcome, Topic};
+pub use tidelog_state::metadata::{
+    ConfigSource, ConfigSpec, ConfigType, REPLICATION_FACTOR_MAX, ScopedConfig,
+};
+use tidelog_types::ErrorCode;
+use tokio::time::Instant;
+
+pub use self::leaders::QuorumInfo;
+pub use self::topics::{ConfigChanges, Placement, TopicInfo};
+pub use self::view::{AdminView, BrokerInfo, PartitionInfo};
+use crate::calls::Class;
+use crate::cluster::{Cluster, rejected, unknown_topic};
+use crate::{Error, GaugeGuard, Session, limits};
+
+/// The shortest timeout of an admin request. Even the fastest metadata change needs a round trip to
+/// the controller and a disk sync.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
+
+/// Performs the operations of one admin request, which all share the request's deadline.
+#[derive(Debug)]
+pub struct Admin {
+    session: Session,
+    deadline: Instant,
+    timeout: Duration,
+    validate_only: bool,
+}
+
+impl Session {
+    /// Starts an admin request. A timeout that is not positive selects the default, and any other
+    /// is clamped to the supported range.
+    #[must_use]
+    pub fn admin(&self, timeout_ms: i32) -> Admin {
+        let timeout = match u64::try_from(timeout_ms) {
+            Ok(0) | Err(_) => limits::ADMIN_TIMEOUT_DEFAULT,
+            Ok(ms) => Duration::from_millis(ms).clamp(TIMEOUT_MIN, limits::TIMEOUT_MAX),
+        };
+        let deadline = Instant::now() + timeout;
+        Admin { session: self.clone(), deadline, timeout, validate_only: false }
+    }
+}
+
+impl Admin {
+    /// Sets whether changes to topics and configs are only validated.
+    #[must_use]
+    pub fn validate_only(self, validate_only: bool) -> Self {
+        Self { validate_only, ..self }
+    }
+
+    /// The time until the deadline, for use as the `timeout_ms` of another [`Session`] call.
+    ///
+    /// # Errors
+    /// `REQUEST_TIMED_OUT` if the deadline has passed.
+    pub fn remaining_ms(&self) -> Result<u32, Error> {
+        match self.deadline.saturating_duration_since(Instant::now()).as_millis() {
+            0 => Err(Error::new(ErrorCode::RequestTimedOut, "the request timed out")),
+            ms => Ok(u32::try_from(ms).unwrap_or(u32::MAX)),
+        }
+    }
+
+    /// Prepares for a metadata change. Counts it against the limit of concurrent admin calls, and
+    /// catches up with the controller so that the change is checked against the latest metadata.
+    async fn begin(&self) -> Result<(Arc<Cluster>, GaugeGuard), Error> {
+        self.remaining_ms()?;
+        let permit = self.session.admit(Class::Admin)?;
+        let cluster = self.session.core.cluster()?;
+        cluster.catch_up(self.deadline).await?;
+        Ok((cluster, permit))
+    }
+
+    /// Validates a command by applying it to a copy of the metadata. Call this before proposing the
+    /// command, because the metadata log also stores commands that end up rejected. Without the
+    /// check, a client could write a huge invalid command to that log.
+    fn preview(&self, cluster: &Cluster, command: &Command) -> Result<(Outcome, Machine), Error> {
+        let machine = cluster.machine();
+        machine.admit(command).map_err(rejected)?;
+        machine.preview(command, self.session.core.now()).map_err(rejected)
+    }
+}
+
+/// Looks up a live topic that is not internal.
+fn find_topic<'a>(machine: &'a Machine, name: &str) -> Result<&'a Topic, Error> {
+    let found = machine.topic_by_name(name).filter(|topic| !topic.id.is_internal());
+    found.ok_or_else(|| unknown_topic(name))
+}
+
+/// The configs of a topic, or the cluster-wide defaults if `topic` is `None`.
+fn config_scope(machine: &Machine, topic: Option<&str>) -> Result<ConfigScope, Error> {
+    let Some(name) = topic else { return Ok(ConfigScope::Cluster) };
+    Ok(ConfigScope::Topic(find_topic(machine, name)?.id))
+}

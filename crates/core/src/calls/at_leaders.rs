@@ -1,0 +1,148 @@
+//! Calls that only a partition's leader serves, for clients that cannot be redirected there.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use tidelog_proto::v1::list_offsets_result::Result as Listed;
+use tidelog_proto::v1::trim_partitions_result::Result as Trimmed;
+use tidelog_proto::v1::{
+    ListOffsetsRequest, ListOffsetsResponse, TrimPartitionsRequest, TrimPartitionsResponse,
+};
+use tidelog_types::{BrokerId, ErrorCode};
+use tokio::time::{Instant, sleep};
+
+use super::{Class, run_audited};
+use crate::cluster::forward::Rpc;
+use crate::fetch::offsets;
+use crate::{Error, Session, limits};
+
+/// How long failed items are retried. It covers a failover, but an offline partition delays the caller
+/// by this much.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A request with one result per item. Each item is safe to repeat.
+trait Batch: Rpc<Response: Send> + Sized + Sync {
+    /// How long a leader may take to respond.
+    const TIMEOUT: Duration;
+
+    /// Authorizes each item, and serves those of the partitions that this broker leads.
+    fn serve(self, session: &Session)
+    -> impl Future<Output = Result<Self::Response, Error>> + Send;
+
+    /// A request with only some of the items.
+    fn select(&self, indexes: &[usize]) -> Self;
+
+    fn errors(response: &Self::Response) -> Vec<Option<&Error>>;
+
+    /// Replaces the results at `indexes`.
+    fn update(response: &mut Self::Response, indexes: &[usize], new: Self::Response);
+}
+
+macro_rules! batch {
+    ($request:ty, $result:ident, $timeout:expr, $serve:path) => {
+        impl Batch for $request {
+            const TIMEOUT: Duration = $timeout;
+
+            async fn serve(self, session: &Session) -> Result<Self::Response, Error> {
+                $serve(session, self).await
+            }
+
+            fn select(&self, indexes: &[usize]) -> Self {
+                let items = indexes.iter().map(|index| self.items[*index].clone()).collect();
+                Self { items, ..*self }
+            }
+
+            fn errors(response: &Self::Response) -> Vec<Option<&Error>> {
+                let results = response.results.iter().map(|it| match &it.result {
+                    Some($result::Error(error)) => Some(error),
+                    _ => None,
+                });
+                results.collect()
+            }
+
+            fn update(response: &mut Self::Response, indexes: &[usize], new: Self::Response) {
+                for (index, result) in indexes.iter().zip(new.results) {
+                    response.results[*index] = result;
+                }
+            }
+        }
+    };
+}
+
+batch!(ListOffsetsRequest, Listed, RETRY_TIMEOUT, offsets::list);
+batch!(
+    TrimPartitionsRequest,
+    Trimmed,
+    limits::ADMIN_TIMEOUT_DEFAULT,
+    Session::handle_trim_partitions
+);
+
+impl Session {
+    /// Like [`Session::list_offsets`], but asks each partition's leader.
+    #[inline(never)]
+    pub fn list_offsets_at_leaders(
+        &self,
+        request: ListOffsetsRequest,
+    ) -> BoxFuture<'_, Result<ListOffsetsResponse, Error>> {
+        Box::pin(with_retries(self, request))
+    }
+
+    /// Like [`Session::trim_partitions`], but asks each partition's leader.
+    #[inline(never)]
+    pub fn trim_at_leaders(
+        &self,
+        request: TrimPartitionsRequest,
+    ) -> BoxFuture<'_, Result<TrimPartitionsResponse, Error>> {
+        Box::pin(async move {
+            let _permit = self.admit(Class::Admin)?;
+            run_audited(self, request, |request| with_retries(self, request)).await
+        })
+    }
+}
+
+async fn with_retries<B: Batch + Clone>(
+    session: &Session,
+    request: B,
+) -> Result<B::Response, Error> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut response = attempt(session, request.clone()).await?;
+    loop {
+        let errors = B::errors(&response).into_iter().enumerate();
+        let failed = Vec::from_iter(
+            errors.filter(|(_, it)| it.is_some_and(|it| it.retriable)).map(|it| it.0),
+        );
+        if failed.is_empty() || Instant::now() >= deadline {
+            return Ok(response);
+        }
+        sleep(RETRY_DELAY).await;
+        let again = attempt(session, request.select(&failed)).await?;
+        B::update(&mut response, &failed, again);
+    }
+}
+
+/// The local call names an item's leader only after it has authorized the item. If that leader does
+/// not respond, the item keeps its error.
+async fn attempt<B: Batch + Clone>(session: &Session, request: B) -> Result<B::Response, Error> {
+    let mut response = request.clone().serve(session).await?;
+    let (cluster, mut by_leader) =
+        (session.core.cluster()?, BTreeMap::<BrokerId, Vec<usize>>::new());
+    for (index, error) in B::errors(&response).into_iter().enumerate() {
+        let redirect = error.filter(|it| it.error_code() == Ok(ErrorCode::NotLeader));
+        if let Some(leader) = redirect.and_then(|error| error.leader.as_ref()) {
+            by_leader.entry(leader.broker()).or_default().push(index);
+        }
+    }
+    let requests =
+        Vec::from_iter(by_leader.iter().map(|(leader, it)| (*leader, request.select(it))));
+    let calls = Vec::from_iter(
+        requests.iter().map(|(leader, it)| cluster.forward(*leader, it, B::TIMEOUT)),
+    );
+    for (indexes, forwarded) in by_leader.values().zip(join_all(calls).await) {
+        if let Ok(forwarded) = forwarded {
+            B::update(&mut response, indexes, forwarded);
+        }
+    }
+    Ok(response)
+}

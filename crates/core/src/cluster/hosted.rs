@@ -1,0 +1,211 @@
+//! The replicas that this broker hosts.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, RwLock};
+
+use tidelog_raft::{
+    Coordinator, Leadership, MemberError, MemberStep, Partition, RaftStatus, ReadPause, Role,
+    Target, Throttle, TransferError,
+};
+use tidelog_state::metadata::ContentRules;
+use tidelog_types::partitioner::KeyPlacement;
+use tidelog_types::sync::RwLockExt;
+use tidelog_types::{NodeId, RaftGroupId, Term, TopicName};
+use tokio::sync::watch;
+
+use crate::config::LimitsConfig;
+use crate::counters::Traffic;
+use crate::limits::budget::Budget;
+
+/// One replica.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub(crate) group: RaftGroupId,
+    pub(crate) topic: TopicName,
+    pub(crate) state: ReplicaState,
+    /// This partition's memory budget for produced batches that are waiting for an ack.
+    pub(crate) share: Arc<Budget>,
+    /// The produce rate limiter, if a limit is configured.
+    pub(crate) throttle: Option<Throttle>,
+    pub(crate) traffic: Traffic,
+    /// The disk read throttle that all `FetchRecords` calls on this replica share. Each call opens
+    /// a new reader, so the throttle's state must be kept here between calls.
+    pub(crate) read_pause: watch::Sender<ReadPause>,
+    batch_rules: RwLock<BatchRules>,
+}
+
+/// A topic's requirements for produced batches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BatchRules {
+    /// The maximum batch size.
+    pub(crate) batch_bytes_max: usize,
+    /// Whether every record must have a key, because the topic is compacted.
+    pub(crate) needs_keys: bool,
+    /// Whether an ack waits for fsync. Transactions need that, or a power loss could tear them.
+    pub(crate) is_durable: bool,
+    /// Whether the leader replaces the producer's timestamps with its own time.
+    pub(crate) log_append_time: bool,
+    /// How far a timestamp may be behind the leader's clock, if there is a limit.
+    pub(crate) timestamp_before_max_ms: Option<i64>,
+    /// How far a timestamp may be ahead of the leader's clock, if there is a limit.
+    pub(crate) timestamp_after_max_ms: Option<i64>,
+    /// Whether only conditional appends may write.
+    pub(crate) is_versioned: bool,
+    /// What the topic requires of the contents of its records.
+    pub(crate) content: Option<ContentRules>,
+    /// Whether every record must be small enough for a queue to deliver.
+    pub(crate) is_for_queues: bool,
+    /// The keys that the partition accepts, if the topic has `key.hash`.
+    pub(crate) placement: Option<KeyPlacement>,
+}
+
+/// Whether a replica participates in its Raft group.
+#[derive(Debug)]
+pub(crate) enum ReplicaState {
+    /// An active replica of a topic partition.
+    Open(Partition),
+    /// An active replica of a group coordinator.
+    Coordinator(Coordinator),
+    /// A replica that was taken offline after corruption or a disk failure, with the reason. It
+    /// neither votes nor acks.
+    Quarantined(String),
+}
+
+impl Replica {
+    pub(crate) fn new(
+        group: RaftGroupId,
+        topic: TopicName,
+        state: ReplicaState,
+        limits: &LimitsConfig,
+        rules: BatchRules,
+    ) -> Self {
+        let batch_rules = RwLock::new(rules);
+        let share = Budget::new(limits.in_flight_bytes_per_partition.bytes());
+        let throttle = Throttle::new(limits.partition_rate_max.0);
+        let (traffic, read_pause) = Default::default();
+        Self { group, topic, state, share, throttle, traffic, read_pause, batch_rules }
+    }
+
+    /// The open partition. `None` if this is a group coordinator's replica, or if the replica is
+    /// offline for repair (quarantined).
+    pub(crate) fn partition(&self) -> Option<&Partition> {
+        match &self.state {
+            ReplicaState::Open(partition) => Some(partition),
+            ReplicaState::Coordinator(_) | ReplicaState::Quarantined(_) => None,
+        }
+    }
+
+    /// Whether the replica is quarantined, or its Raft instance stopped after a disk failure.
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        self.raft_status().is_none_or(|status| status.stopped.is_some())
+    }
+
+    /// Subscribes to leadership changes. Returns `None` for a quarantined replica.
+    pub(crate) fn leadership_changes(&self) -> Option<watch::Receiver<Leadership>> {
+        match &self.state {
+            ReplicaState::Open(partition) => Some(partition.leadership()),
+            ReplicaState::Coordinator(coordinator) => Some(coordinator.leadership()),
+            ReplicaState::Quarantined(_) => None,
+        }
+    }
+
+    /// The current leadership, as this replica knows it.
+    pub(crate) fn leadership(&self) -> Option<Leadership> {
+        self.leadership_changes().map(|leadership| *leadership.borrow())
+    }
+
+    /// The replica's Raft status, or `None` if it is quarantined.
+    pub(crate) fn raft_status(&self) -> Option<RaftStatus> {
+        match &self.state {
+            ReplicaState::Open(partition) => Some(partition.raft_status()),
+            ReplicaState::Coordinator(coordinator) => Some(coordinator.raft_status()),
+            ReplicaState::Quarantined(_) => None,
+        }
+    }
+
+    /// Whether this replica is the leader, and can take a write now.
+    pub(crate) fn is_writable(&self) -> bool {
+        match &self.state {
+            ReplicaState::Open(partition) => partition.is_writable(),
+            ReplicaState::Coordinator(coordinator) => coordinator.is_writable(),
+            ReplicaState::Quarantined(_) => false,
+        }
+    }
+
+    /// The size of the replica's log in bytes.
+    pub(crate) fn log_bytes(&self) -> u64 {
+        match &self.state {
+            ReplicaState::Open(partition) => partition.log_bytes(),
+            ReplicaState::Coordinator(coordinator) => coordinator.log_bytes(),
+            ReplicaState::Quarantined(_) => 0,
+        }
+    }
+
+    /// Transfers leadership to `to`.
+    pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), TransferError> {
+        match &self.state {
+            ReplicaState::Open(partition) => partition.transfer_leader(to).await,
+            ReplicaState::Coordinator(coordinator) => coordinator.transfer_leader(to).await,
+            ReplicaState::Quarantined(_) => Err(TransferError::NotLeader { hint: None }),
+        }
+    }
+
+    /// Takes one step of a membership change. See [`Partition::step_towards`].
+    pub(crate) async fn step_towards(
+        &self,
+        term: Term,
+        target: &Target,
+    ) -> Result<MemberStep, MemberError> {
+        match &self.state {
+            ReplicaState::Open(partition) => partition.step_towards(term, target).await,
+            ReplicaState::Coordinator(coordinator) => coordinator.step_towards(term, target).await,
+            ReplicaState::Quarantined(_) => Err(MemberError::NotLeader),
+        }
+    }
+
+    /// Whether this replica is the leader, even if it is not ready to serve.
+    pub(crate) fn leads(&self) -> bool {
+        self.leadership().is_some_and(|leadership| leadership.role == Role::Leader)
+    }
+
+    /// The topic's requirements for produced batches.
+    pub(crate) fn batch_rules(&self) -> BatchRules {
+        *self.batch_rules.read_locked()
+    }
+
+    pub(crate) fn set_batch_rules(&self, rules: BatchRules) {
+        *self.batch_rules.write_locked() = rules;
+    }
+}
+
+/// All replicas of this broker.
+#[derive(Debug, Default)]
+pub(crate) struct Hosted {
+    replicas: RwLock<BTreeMap<RaftGroupId, Arc<Replica>>>,
+    additions: watch::Sender<()>,
+}
+
+impl Hosted {
+    pub(crate) fn find(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
+        self.replicas.read_locked().get(&group).cloned()
+    }
+
+    pub(crate) fn put(&self, replica: Arc<Replica>) {
+        let mut map = self.replicas.write_locked();
+        map.insert(replica.group, replica);
+        self.additions.send_replace(());
+    }
+
+    /// Returns a receiver that is notified whenever a replica is added.
+    pub(crate) fn additions(&self) -> watch::Receiver<()> {
+        self.additions.subscribe()
+    }
+
+    pub(crate) fn remove(&self, group: RaftGroupId) {
+        self.replicas.write_locked().remove(&group);
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Replica>> {
+        self.replicas.read_locked().values().cloned().collect()
+    }
+}

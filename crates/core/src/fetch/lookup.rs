@@ -1,0 +1,126 @@
+//! Offset lookups for clients that track leader epochs themselves (KIP-320).
+
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, FutureExt};
+use tidelog_raft::{Partition, Watermarks};
+use tidelog_types::transaction::Isolation;
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term, Timestamp};
+
+use crate::auth::{Operation, Resource};
+use crate::cluster::Cluster;
+use crate::cluster::hosted::Replica;
+use crate::partition::position::{find_time, fresh_view, read_error, serving, visible_end};
+use crate::request::PartitionRef;
+use crate::{Error, Session};
+
+/// The offset that [`Session::look_up`] is to find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Lookup {
+    /// The log start offset.
+    Earliest,
+    /// The high watermark, or the last stable offset for a read-committed consumer.
+    Latest,
+    /// The first record with this timestamp or a later one.
+    Time(Timestamp),
+    /// The first record with the largest timestamp (KIP-734).
+    MaxTimestamp,
+    /// The end offset of a leader epoch. For an epoch older than any that the log still records,
+    /// this is the start offset of the oldest recorded epoch.
+    EpochEnd(Term),
+}
+
+/// The result of a [`Lookup`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Found {
+    /// The offset.
+    pub offset: Offset,
+    /// The record's timestamp, if the lookup was by time.
+    pub timestamp: Option<Timestamp>,
+    /// The partition's current leader epoch.
+    pub leader_epoch: i32,
+}
+
+impl Session {
+    /// Looks up an offset in a partition that this broker leads, after a quorum has confirmed the
+    /// leadership. Returns `None` if no record or epoch matches.
+    #[inline(never)]
+    pub fn look_up<'a>(
+        &'a self,
+        at: PartitionRef<'a>,
+        leader_epoch: Option<i32>,
+        lookup: Lookup,
+        isolation: Isolation,
+    ) -> BoxFuture<'a, Result<Option<Found>, Error>> {
+        async move {
+            self.authorize(Operation::Describe, Resource::Topic(at.topic))?;
+            let cluster = self.core.cluster()?;
+            let group = cluster.find_fresh(at.topic, at.partition, at.topic_id).await?;
+            let (_, partition) = serving_in_epoch(&cluster, group, leader_epoch)?;
+            let view = fresh_view(self, &cluster, &partition).await?;
+            let term = partition.leadership().borrow().term;
+            let end = visible_end(&partition, &view, isolation);
+            let by_time = |(offset, time)| (offset < end).then_some((offset, Some(time)));
+            let found = match lookup {
+                Lookup::Earliest => Some((view.progress.log_start, None)),
+                Lookup::Latest => Some((end, None)),
+                Lookup::Time(time) => find_time(&partition, view, time).await?.and_then(by_time),
+                Lookup::MaxTimestamp => find_newest(&partition, view).await?.and_then(by_time),
+                Lookup::EpochEnd(epoch) if epoch > term => None,
+                Lookup::EpochEnd(epoch) => {
+                    let end = partition.term_end(epoch).await.map_err(|err| read_error(&err))?;
+                    Some((end.unwrap_or(view.progress.high_watermark), None))
+                }
+            };
+            let leader_epoch = term.to_leader_epoch();
+            Ok(found.map(|(offset, timestamp)| Found { offset, timestamp, leader_epoch }))
+        }
+        .boxed()
+    }
+}
+
+/// Returns the partition if this broker leads it. If the client gives a leader epoch, that must be
+/// the current one.
+pub(super) fn serving_in_epoch(
+    cluster: &Cluster,
+    group: RaftGroupId,
+    leader_epoch: Option<i32>,
+) -> Result<(Arc<Replica>, Partition), Error> {
+    let (replica, partition) = serving(cluster, group, None)?;
+    let current = partition.leadership().borrow().term.to_leader_epoch();
+    let Some(given) = leader_epoch.filter(|given| *given != current) else {
+        return Ok((replica, partition));
+    };
+    let message = format!("the leader epoch is {current}, but the request has {given}");
+    Err(if given < current {
+        Error::new(ErrorCode::FencedLeaderEpoch, message).with_leader(cluster.leader_hint(group))
+    } else {
+        Error::new(ErrorCode::UnknownLeaderEpoch, message)
+    })
+}
+
+/// Finds the first record with the largest timestamp, by binary search over all possible
+/// timestamps. Probing a timestamp above the largest one is cheap, because it reads only the index.
+async fn find_newest(
+    partition: &Partition,
+    view: Watermarks,
+) -> Result<Option<(Offset, Timestamp)>, Error> {
+    let mut newest = None;
+    // Binary search over timestamps. Invariant: no record has a timestamp above `high`, and
+    // `newest` is the newest of the records with a timestamp below `low`.
+    let (mut low, mut high) = (0, i64::MAX);
+    while low <= high {
+        let middle = low + (high - low) / 2;
+        match find_time(partition, view, Timestamp(middle)).await? {
+            None => high = middle - 1,
+            Some((offset, time)) => {
+                newest = Some((offset, time));
+                let Some(above) = time.0.max(middle).checked_add(1) else { break };
+                low = above;
+            }
+        }
+    }
+    Ok(newest)
+}

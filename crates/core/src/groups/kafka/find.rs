@@ -1,0 +1,134 @@
+//! Tells a Kafka client which broker leads the coordinator of its group or transactional id.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId};
+use tokio::time::{Instant, sleep};
+
+use crate::auth::{Operation, Resource};
+use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, rejected};
+use crate::coordinator::create_coordinators;
+use crate::groups::group_name;
+use crate::network::Endpoint;
+use crate::transactions::authorized_id;
+use crate::{Error, Session};
+
+/// How long a FindCoordinator request waits for the coordinator to elect a leader. Waiting is
+/// usually faster than failing, after which the client would back off before it retries.
+const ELECTION_WAIT: Duration = Duration::from_secs(1);
+
+/// The delay before looking for a leader again.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// The broker that leads a group's coordinator, and the address of its Kafka listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CoordinatorAddress {
+    /// The broker.
+    pub broker: BrokerId,
+    /// The advertised host name or IP address.
+    pub host: String,
+    /// The advertised port.
+    pub port: u16,
+}
+
+/// What a client wants a coordinator for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CoordinatorKind {
+    /// A consumer group.
+    Group,
+    /// A transactional id.
+    Transaction,
+}
+
+impl Session {
+    /// Finds the coordinator of each id, and creates the coordinators on first use.
+    #[inline(never)]
+    pub fn find_coordinators<'a>(
+        &'a self,
+        kind: CoordinatorKind,
+        ids: &'a [String],
+    ) -> BoxFuture<'a, Vec<Result<CoordinatorAddress, Error>>> {
+        Box::pin(async move {
+            // The first lookup creates the coordinators if needed, and sets the deadline for their
+            // elections. Later lookups reuse that result from `prepared`, so that the request waits
+            // for elections once and not once per id.
+            let mut prepared = None;
+            let mut found = Vec::with_capacity(ids.len());
+            for id in ids {
+                found.push(find(self, kind, id, &mut prepared).await);
+            }
+            found
+        })
+    }
+}
+
+/// The result of making sure that the group coordinators exist: the cluster, and the deadline for
+/// waiting until the coordinators have leaders.
+type Prepared = Result<(Arc<Cluster>, Instant), Error>;
+
+async fn find(
+    session: &Session,
+    kind: CoordinatorKind,
+    id: &str,
+    prepared: &mut Option<Prepared>,
+) -> Result<CoordinatorAddress, Error> {
+    if kind == CoordinatorKind::Group {
+        session.authorize(Operation::Describe, Resource::Group(id))?;
+        group_name(id)?;
+    } else {
+        authorized_id(session, Operation::Describe, id)?;
+    }
+    let (cluster, deadline) = match prepared {
+        Some(prepared) => prepared.clone()?,
+        None => prepared.insert(prepare(session, kind).await).clone()?,
+    };
+    let unavailable = |reason: &str| {
+        let message = format!("the coordinator of {id} {reason}");
+        Error::new(ErrorCode::CoordinatorNotAvailable, message)
+    };
+    let broker = loop {
+        match cluster.coordinator_for(id).and_then(|id| live_leader(&cluster, id)) {
+            Some(broker) => break broker,
+            None if Instant::now() >= deadline => return Err(unavailable("has no leader")),
+            None => sleep(RETRY_DELAY).await,
+        }
+    };
+    let machine = cluster.machine();
+    let address = machine.broker(broker).and_then(|it| it.address(Endpoint::Kafka.as_str()));
+    let address = address.ok_or_else(|| {
+        unavailable(&format!("is on broker {broker}, which has no Kafka listener"))
+    })?;
+    Ok(CoordinatorAddress { broker, host: address.host.clone(), port: address.port })
+}
+
+async fn prepare(session: &Session, kind: CoordinatorKind) -> Prepared {
+    let cluster = session.core.cluster()?;
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    let (level, what) = match kind {
+        CoordinatorKind::Group => (FeatureLevel::KAFKA, "a Kafka consumer group"),
+        CoordinatorKind::Transaction => (FeatureLevel::TRANSACTIONS, "a transaction"),
+    };
+    if cluster.machine().feature_level() < level {
+        cluster.catch_up(deadline).await?;
+        cluster.machine().require(level, what).map_err(rejected)?;
+    }
+    // Creating the coordinators can fail, for example while the cluster has too few brokers. Return
+    // an error that makes the client retry.
+    let created = create_coordinators(&session.core, &cluster, deadline).await;
+    created.map_err(|err| Error::new(ErrorCode::CoordinatorNotAvailable, err.message))?;
+    Ok((cluster, Instant::now() + ELECTION_WAIT))
+}
+
+/// The broker that leads the coordinator. Returns `None` if the leader is unknown or unreachable,
+/// or if this broker is the leader but is not ready to serve yet.
+pub(crate) fn live_leader(cluster: &Arc<Cluster>, coordinator: RaftGroupId) -> Option<BrokerId> {
+    if cluster.led_coordinator(coordinator).is_some() {
+        return Some(cluster.me.broker);
+    }
+    let (leader, _) = cluster.leader_of(coordinator)?;
+    (leader != cluster.me && cluster.live_brokers().contains(&leader.broker))
+        .then_some(leader.broker)
+}

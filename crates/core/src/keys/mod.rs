@@ -1,0 +1,47 @@
+//! `KeyService`: conditional appends, and reads by key.
+//!
+//! Any broker accepts a call, finds the key's partition and forwards the call to its leader
+//! (`route`). Values stay in the log. The [index](crate::index) has their offsets.
+//!
+//! # Appends
+//!
+//! `append` checks a request on its own. The partition's `gate` then takes all waiting appends, looks
+//! up their keys and ids, and evaluates their conditions in order (`decision`). It writes the accepted
+//! records as one batch, which the sequencer refuses unless it starts exactly where the log ended
+//! when the gate looked. So a decision takes effect only on the state that it was made for, whatever
+//! happened to the leadership in between.
+//!
+//! # Reads
+//!
+//! A read confirms the leadership with a quorum, waits until the index reaches the high watermark,
+//! and loads the records (`view`). `freshness` handles tokens, and `watch` combines a scan with
+//! ordinary fetches.
+//!
+//! # Invariants
+//!
+//! - Two appends never both succeed against one version of a key.
+//! - A conflict reports a state that was current at some time during the call.
+//! - Within the deduplication window, an id is written at most once.
+
+mod append;
+mod decision;
+mod freshness;
+mod gate;
+mod read;
+mod route;
+mod scan;
+mod view;
+mod watch;
+
+pub(crate) use self::append::append;
+pub(crate) use self::freshness::wait_for_group;
+pub(crate) use self::gate::Gates;
+pub(crate) use self::read::{get, history};
+pub(crate) use self::scan::scan;
+
+/// Quotes a key in a message.
+fn quoted(key: &[u8]) -> String {
+    const BYTES_MAX: usize = 100;
+    let more = if key.len() > BYTES_MAX { "..." } else { "" };
+    format!("{:?}{more}", String::from_utf8_lossy(&key[..key.len().min(BYTES_MAX)]))
+}

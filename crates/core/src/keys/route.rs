@@ -1,0 +1,154 @@
+//! Finds the partition of a key, and takes a call to that partition's leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_state::metadata::{KeyConfig, Machine, Topic};
+use tidelog_types::{ErrorCode, FeatureLevel, PartitionId, RaftGroupId, TopicId};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::auth::{Operation, Resource};
+use crate::cluster::forward::Rpc;
+use crate::cluster::route::{RETRY_DELAY, may_retry, remote_leader};
+use crate::cluster::{Cluster, rejected, unknown_topic};
+use crate::partition::partition_of;
+use crate::request::admin_deadline;
+use crate::{Error, Session, invalid};
+
+/// The timeout of one repeatable attempt, so that a frozen leader cannot use up the whole deadline.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Extra time after a forwarded call's timeout, so that the leader's own error can arrive.
+const GRACE: Duration = Duration::from_millis(200);
+
+/// Whether an attempt with an unknown outcome may be made again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Repeat {
+    Read,
+    /// A write that has an id.
+    Write,
+    Never,
+}
+
+/// An authorized call on a topic.
+pub(super) struct Call<'a> {
+    pub(super) session: &'a Session,
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) deadline: Instant,
+    machine: Arc<Machine>,
+    topic: TopicId,
+}
+
+impl<'a> Call<'a> {
+    /// Authorizes a call. `is_suitable` says whether the topic has the configs that the call needs. If
+    /// not, they may just have been set, so the metadata is refreshed.
+    pub(super) async fn open(
+        session: &'a Session,
+        operation: Operation,
+        topic: &str,
+        timeout_ms: u32,
+        is_suitable: impl Fn(Option<KeyConfig<'_>>) -> bool,
+    ) -> Result<Self, Error> {
+        let deadline = admin_deadline(timeout_ms)?;
+        session.authorize(operation, Resource::Topic(topic))?;
+        let cluster = session.core.cluster()?;
+        let id = cluster.find_fresh(topic, 0, "").await?.topic;
+        let has_level =
+            |it: &Machine| it.require(FeatureLevel::KEYS, "KeyService").map_err(rejected);
+        let mut machine = cluster.machine();
+        if has_level(&machine).is_err()
+            || !is_suitable(machine.topic(id).and_then(|it| it.configs.key_config()))
+        {
+            cluster.refresh().await?;
+            machine = cluster.machine();
+            has_level(&machine)?;
+        }
+        machine.topic(id).ok_or_else(|| unknown_topic(topic))?;
+        Ok(Self { session, cluster, deadline, machine, topic: id })
+    }
+
+    /// Authorizes a read of a topic that has an index.
+    pub(super) async fn read(
+        session: &'a Session,
+        topic: &str,
+        timeout_ms: u32,
+    ) -> Result<Self, Error> {
+        let call =
+            Self::open(session, Operation::Read, topic, timeout_ms, |it| it.is_some()).await?;
+        if call.config().is_none() {
+            return Err(invalid(format!(
+                "topic {topic} has no index of its keys: set key.index=true to read by key"
+            )));
+        }
+        Ok(call)
+    }
+
+    pub(super) fn topic(&self) -> &Topic {
+        self.machine.topic(self.topic).expect("checked when the call was opened")
+    }
+
+    pub(super) fn config(&self) -> Option<KeyConfig<'_>> {
+        self.topic().configs.key_config()
+    }
+
+    pub(super) fn is_versioned(&self) -> bool {
+        self.topic().configs.is_versioned()
+    }
+
+    pub(super) fn delimiter(&self) -> &str {
+        self.config().map_or("", |config| config.delimiter)
+    }
+
+    pub(super) fn partitions(&self) -> impl ExactSizeIterator<Item = RaftGroupId> + use<> {
+        let (topic, count) = (self.topic, self.topic().partitions.len() as u32);
+        (0..count).map(move |number| RaftGroupId::new(topic, PartitionId(number)))
+    }
+
+    /// The partition that a request names, or else that of `key`.
+    pub(super) fn partition(&self, named: Option<u32>, key: &[u8]) -> Result<RaftGroupId, Error> {
+        match named {
+            Some(number) => self.cluster.find(self.topic().name.as_str(), number, ""),
+            None => Ok(RaftGroupId::new(self.topic, partition_of(self.topic(), key))),
+        }
+    }
+
+    /// Runs `local` if this broker leads the partition. Otherwise it calls `forwarded` with the time
+    /// left in milliseconds, and sends that request to the leader. Retries until the deadline.
+    pub(super) async fn at_leader<R: Rpc, F: Future<Output = Result<R::Response, Error>>>(
+        &self,
+        group: RaftGroupId,
+        repeat: Repeat,
+        forwarded: impl Fn(u32) -> R,
+        local: impl Fn() -> F,
+    ) -> Result<R::Response, Error> {
+        let mut maybe_written = false;
+        loop {
+            let mut left = self.deadline.saturating_duration_since(Instant::now());
+            if repeat != Repeat::Never {
+                left = left.min(ATTEMPT_TIMEOUT);
+            }
+            let attempt = match remote_leader(self.session, &self.cluster, group) {
+                None => timeout_at(Instant::now() + left, local()).await.unwrap_or_else(|_| {
+                    Err(no_response("timed out waiting for its quorum or its index".to_owned()))
+                }),
+                Some(leader) => {
+                    let request = forwarded((left.as_millis() as u32).max(1));
+                    let response = self.cluster.forward(leader, &request, left + GRACE).await;
+                    response.map_err(|err| err.or_else(no_response))
+                }
+            };
+            let Err(error) = attempt else { return attempt };
+            maybe_written |= error.maybe_written && repeat != Repeat::Read;
+            let error = error.with_maybe_written(maybe_written && repeat == Repeat::Never);
+            if !may_retry(self.session, &error, self.deadline) {
+                return Err(error.with_maybe_written(maybe_written));
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+fn no_response(reason: String) -> Error {
+    let message = format!("the partition's leader did not respond: {reason}");
+    Error::new(ErrorCode::RequestTimedOut, message)
+}

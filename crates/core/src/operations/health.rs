@@ -1,0 +1,276 @@
+//! `ClusterHealth`: the health of the cluster as this broker sees it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tidelog_proto::v1::{
+    AwaitedBroker, ClusterHealthRequest, ClusterHealthResponse, Error, HealthStatus, OneWayLink,
+    TopicPartition,
+};
+use tidelog_state::metadata::Partition;
+use tidelog_types::{BrokerId, NodeId, PartitionId, RaftGroupId};
+use tokio::task::yield_now;
+use tokio::time::sleep;
+
+use crate::auth::{Operation, Resource};
+use crate::cluster::Cluster;
+use crate::core::Phase;
+use crate::replicas::availability::Availability;
+use crate::{Session, Tls, limits};
+
+/// A follower that lags by more log entries than this makes its partition under-replicated.
+const LAG_ENTRIES_MAX: u64 = 10_000;
+
+/// The delay before the brokers are asked again about Raft groups that seem to be offline. A
+/// leadership transfer takes less, and so does not count as an outage.
+const RECHECK_DELAY: Duration = Duration::from_millis(200);
+
+/// How many partitions are checked before yielding to other tasks.
+const PARTITIONS_PER_YIELD: u32 = 256;
+
+/// The maximum number of one-way links (broker A cannot connect to B, although B can connect to A)
+/// that the summary text names. The response lists all of them.
+const SUMMARY_LINKS_MAX: usize = 4;
+
+/// The partitions that have one kind of problem: the total, and the names of the first few.
+#[derive(Default)]
+struct PartitionList {
+    count: u32,
+    named: Vec<TopicPartition>,
+}
+
+impl PartitionList {
+    fn add(&mut self, topic: &str, partition: u32) {
+        self.count += 1;
+        if self.named.len() < limits::HEALTH_PARTITIONS_MAX {
+            self.named.push(TopicPartition { topic: topic.to_owned(), partition });
+        }
+    }
+}
+
+impl Session {
+    pub(crate) async fn handle_cluster_health(
+        &self,
+        _: ClusterHealthRequest,
+    ) -> Result<ClusterHealthResponse, Error> {
+        self.authorize(Operation::Describe, Resource::Cluster)?;
+        let phase = self.core.phase.borrow().clone();
+        let broker_id = self.core.config.broker().0;
+        let unavailable = |summary: String| ClusterHealthResponse {
+            status: HealthStatus::Unavailable.into(),
+            summary,
+            broker_id,
+            ..ClusterHealthResponse::default()
+        };
+        Ok(match phase {
+            Phase::Waiting(reason) => unavailable(format!(
+                "the cluster has not formed: broker {broker_id} is waiting for {reason}"
+            )),
+            Phase::Running(cluster) if cluster.machine().cluster().is_none() => {
+                unavailable("the cluster is forming".to_owned())
+            }
+            Phase::Running(cluster) => {
+                let problems = self.find_problems(&cluster).await;
+                let health = with_tls_problems(health_of(&cluster, problems).await, &self.core.tls);
+                let warnings = self.core.security_warnings();
+                ClusterHealthResponse { warnings, ..self.with_outages(&cluster, health).await }
+            }
+        })
+    }
+
+    async fn find_problems(&self, cluster: &Cluster) -> Problems {
+        let machine = cluster.machine();
+        let partitions = machine.live_partitions().map(|(group, _)| group);
+        let all = Problems {
+            offline: partitions.chain([RaftGroupId::METADATA]).collect(),
+            ..Problems::default()
+        };
+        // Another broker forwards this call only to learn about rebuilds, and cannot wait long.
+        if !self.may_forward() {
+            return all.without_writable(cluster, &Availability::local(&self.core, cluster).await);
+        }
+        let problems =
+            all.without_writable(cluster, &Availability::survey(&self.core, cluster).await);
+        if problems.offline.is_empty() {
+            return problems;
+        }
+        sleep(RECHECK_DELAY).await;
+        problems.without_writable(cluster, &Availability::survey(&self.core, cluster).await)
+    }
+}
+
+/// The problems that the brokers have reported.
+#[derive(Default)]
+struct Problems {
+    /// The Raft groups that cannot take a write.
+    offline: BTreeSet<RaftGroupId>,
+    /// The brokers that some of those Raft groups wait for.
+    awaited: Vec<AwaitedBroker>,
+    queue_warnings: Vec<String>,
+}
+
+impl Problems {
+    fn without_writable(mut self, cluster: &Cluster, availability: &Availability) -> Self {
+        let leader = |group| match group {
+            RaftGroupId::METADATA => cluster.controller(),
+            _ => cluster.leader_of(group).map(|(leader, _)| leader),
+        };
+        let leader = |group| leader(group).map(|node| node.broker);
+        self.offline.retain(|group| !availability.is_writable(*group, leader(*group)));
+        let queue_warnings = availability.queue_warnings.clone();
+        Self { awaited: availability.awaited_brokers(), queue_warnings, ..self }
+    }
+}
+
+async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthResponse {
+    let machine = cluster.machine();
+    let live = cluster.live_brokers();
+    let dead: Vec<_> =
+        machine.brokers().filter(|broker| !live.contains(&broker.id)).map(|b| b.id.0).collect();
+    let (mut partitions, mut leaderless, mut under) =
+        (0, PartitionList::default(), PartitionList::default());
+    for topic in machine.live_topics() {
+        for (number, partition) in topic.partitions.iter().enumerate() {
+            partitions += 1;
+            if partitions % PARTITIONS_PER_YIELD == 0 {
+                yield_now().await;
+            }
+            let number = number as u32;
+            let group = RaftGroupId::new(topic.id, PartitionId(number));
+            if problems.offline.contains(&group) {
+                leaderless.add(topic.name.as_str(), number);
+            }
+            if is_under_replicated(cluster, &live, group, partition) {
+                under.add(topic.name.as_str(), number);
+            }
+        }
+    }
+    let ids = |nodes: BTreeSet<NodeId>| nodes.iter().map(|node| node.broker.0).collect::<Vec<_>>();
+    let (low, off) = (ids(cluster.node.low_on_space()), ids(cluster.node.skewed_clocks()));
+    let has_controller = !problems.offline.contains(&RaftGroupId::METADATA);
+    let controller =
+        cluster.controller().filter(|node| has_controller && live.contains(&node.broker));
+    let links = cluster.node.one_way_links().into_iter();
+    let one_way: Vec<_> =
+        links.map(|it| OneWayLink { from_broker_id: it.from.0, to_broker_id: it.to.0 }).collect();
+    let has_broker_problem = !dead.is_empty() || !low.is_empty() || !off.is_empty();
+    let status = if controller.is_none() || leaderless.count > 0 {
+        HealthStatus::Unavailable
+    } else if has_broker_problem || !one_way.is_empty() || under.count > 0 {
+        HealthStatus::Degraded
+    } else {
+        HealthStatus::Healthy
+    };
+    let brokers = machine.brokers().len();
+    ClusterHealthResponse {
+        status: status.into(),
+        summary: format!(
+            "{} of {brokers} brokers are alive; {partitions} partitions: {} offline, {} \
+             under-replicated{}{}{}{}{}",
+            brokers - dead.len(),
+            leaderless.count,
+            under.count,
+            match low.len() {
+                0 => String::new(),
+                1 => "; 1 broker has a disk that is nearly full".to_owned(),
+                low => format!("; {low} brokers have disks that are nearly full"),
+            },
+            match off.len() {
+                0 => String::new(),
+                1 => "; 1 broker has clock skew".to_owned(),
+                off => format!("; {off} brokers have clock skew"),
+            },
+            summarize_links(&one_way),
+            summarize_waits(&problems.awaited),
+            if controller.is_none() { "; the metadata Raft group has no leader" } else { "" }
+        ),
+        broker_id: cluster.me.broker.0,
+        controller_id: controller.map(|node| node.broker.0),
+        dead_broker_ids: dead,
+        partitions,
+        leaderless_count: leaderless.count,
+        leaderless: leaderless.named,
+        under_replicated_count: under.count,
+        under_replicated: under.named,
+        low_on_space_broker_ids: low,
+        clock_off_broker_ids: off,
+        one_way_links: one_way,
+        awaited_brokers: problems.awaited,
+        queue_warnings: problems.queue_warnings,
+        ..ClusterHealthResponse::default()
+    }
+}
+
+/// Reports the cluster as degraded if this broker cannot reload its certificates.
+fn with_tls_problems(mut health: ClusterHealthResponse, tls: &Tls) -> ClusterHealthResponse {
+    for (name, problem) in tls.listeners().filter_map(|it| Some((it.name(), it.problem()?))) {
+        let broker = health.broker_id;
+        health.summary +=
+            &format!("; broker {broker} cannot reload listener.{name}.tls: {problem}");
+        if health.status() == HealthStatus::Healthy {
+            health.set_status(HealthStatus::Degraded);
+        }
+    }
+    health
+}
+
+/// The part of the summary that says which brokers cannot connect to which. It is empty if all
+/// connections work.
+fn summarize_links(links: &[OneWayLink]) -> String {
+    let describe = |OneWayLink { from_broker_id, to_broker_id }: &OneWayLink| {
+        format!("; broker {from_broker_id} cannot connect to broker {to_broker_id}")
+    };
+    let named: String = links.iter().take(SUMMARY_LINKS_MAX).map(describe).collect();
+    match links.len().saturating_sub(SUMMARY_LINKS_MAX) {
+        0 => named,
+        more => format!("{named} (and {more} more)"),
+    }
+}
+
+/// The part of the summary that names the brokers that replicas wait for after a torn tail.
+fn summarize_waits(awaited: &[AwaitedBroker]) -> String {
+    let describe = |AwaitedBroker { broker_id, raft_groups, .. }: &AwaitedBroker| match raft_groups
+    {
+        1 => format!("; 1 Raft group with a torn tail waits for broker {broker_id}"),
+        _ => format!("; {raft_groups} Raft groups with a torn tail wait for broker {broker_id}"),
+    };
+    awaited.iter().map(describe).collect()
+}
+
+/// Whether a partition is under-replicated: one of its brokers is down, its local replica is out of
+/// service, or a follower lags too far. Only the partition's leader can detect lag.
+pub(crate) fn is_under_replicated(
+    cluster: &Cluster,
+    live: &BTreeSet<BrokerId>,
+    group: RaftGroupId,
+    partition: &Partition,
+) -> bool {
+    if partition.replicas.iter().any(|id| !live.contains(id)) {
+        return true;
+    }
+    let Some(replica) = cluster.hosted.find(group) else { return false };
+    let Some(status) = replica.raft_status() else { return true };
+    if !replica.leads() {
+        return false;
+    }
+    let last = status.last.map_or(0, |last| last.index.0);
+    let behind = |node: &tidelog_types::NodeId| {
+        let matched = status.matched.get(node).copied().flatten().map_or(0, |index| index.0);
+        *node != cluster.me && last.saturating_sub(matched) > LAG_ENTRIES_MAX
+    };
+    status.voters.iter().any(behind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_names_the_first_broken_directions() {
+        let link = |to_broker_id| OneWayLink { from_broker_id: 1, to_broker_id };
+        let links: Vec<_> = (2..=7).map(link).collect();
+        assert_eq!(summarize_links(&[]), "");
+        assert_eq!(summarize_links(&links[..1]), "; broker 1 cannot connect to broker 2");
+        assert!(summarize_links(&links).ends_with("connect to broker 5 (and 2 more)"));
+    }
+}

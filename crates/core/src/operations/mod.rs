@@ -1,0 +1,12 @@
+//! The operators' calls: brokers, replica placement, health, upgrades and recovery.
+
+mod brokers;
+mod features;
+pub(crate) mod health;
+mod moves;
+mod outages;
+pub(crate) mod partitions;
+pub(crate) mod rebalance;
+mod recover;
+mod settings;
+mod stop;

@@ -1,0 +1,53 @@
+//! `MovePartitions`: reassigns the replicas of partitions to other brokers.
+
+use tidelog_proto::v1::{Error, MovePartitionsItem, MovePartitionsRequest, MovePartitionsResponse};
+use tidelog_state::metadata::{Command, Outcome, PartitionMove};
+use tidelog_types::BrokerId;
+use tracing::info;
+
+use crate::auth::{Operation, Resource};
+use crate::cluster::{Cluster, unexpected};
+use crate::request::{admin_deadline, at_most};
+use crate::{Session, limits};
+
+impl Session {
+    pub(crate) async fn handle_move_partitions(
+        &self,
+        request: MovePartitionsRequest,
+    ) -> Result<MovePartitionsResponse, Error> {
+        self.authorize(Operation::Alter, Resource::Cluster)?;
+        at_most(request.items.len(), limits::ADMIN_PARTITIONS_MAX, "partitions")?;
+        let deadline = admin_deadline(request.timeout_ms)?;
+        let cluster = self.core.cluster()?;
+        let mut moves = Vec::with_capacity(request.items.len());
+        for item in &request.items {
+            moves.push(self.partition_move(&cluster, item).await?);
+        }
+        let command = Command::MovePartitions { moves };
+        let outcome = if request.validate_only {
+            cluster.catch_up(deadline).await?;
+            self.rehearse(&cluster.machine(), &command)?
+        } else {
+            cluster.propose(&command, deadline).await?
+        };
+        let Outcome::PartitionsMove { changed } = outcome else {
+            return Err(unexpected(&outcome));
+        };
+        if !request.validate_only {
+            for item in &request.items {
+                let (topic, partition, replicas) = (&item.topic, item.partition, &item.replicas);
+                info!(topic, partition, ?replicas, "reassigned a partition");
+            }
+        }
+        Ok(MovePartitionsResponse { changed })
+    }
+
+    async fn partition_move(
+        &self,
+        cluster: &Cluster,
+        item: &MovePartitionsItem,
+    ) -> Result<PartitionMove, Error> {
+        let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
+        Ok(PartitionMove { group, replicas: item.replicas.iter().copied().map(BrokerId).collect() })
+    }
+}

@@ -1,0 +1,112 @@
+//! The errors that a producer gets when its batch is not appended.
+
+use std::time::Duration;
+
+use tidelog_proto::v1::Error;
+use tidelog_raft::ProposeError;
+use tidelog_types::batch::{BatchError, Info};
+use tidelog_types::{ErrorCode, RaftGroupId};
+
+use crate::cluster::Cluster;
+use crate::cluster::hosted::Replica;
+use crate::request::{exhausted, topic_name};
+use crate::{Session, limits};
+
+/// The retry delay suggested to the producer when the leader is briefly unable to append.
+const LEADER_BUSY: Duration = Duration::from_millis(10);
+
+pub(crate) fn invalid_batch(err: BatchError) -> Error {
+    Error::new(err.error_code(), err.to_string())
+}
+
+/// The error for a batch that its partition did not append.
+pub(super) fn append_error(
+    session: &Session,
+    cluster: &Cluster,
+    replica: &Replica,
+    batch: &Info,
+    err: &ProposeError,
+) -> Error {
+    let (code, problem) = match *err {
+        ProposeError::Rejected(code @ ErrorCode::UnknownProducerId) => {
+            (code, "the partition has no state for this producer, expected sequence 0".to_owned())
+        }
+        ProposeError::Rejected(code @ ErrorCode::InvalidProducerEpoch) => {
+            (code, "the transaction of this epoch has ended".to_owned())
+        }
+        ProposeError::Rejected(code @ ErrorCode::InvalidTxnState) => {
+            (code, "the batch is not part of the producer's open transaction".to_owned())
+        }
+        ProposeError::Sequence { code, epoch, next_sequence } => {
+            let problem = match code {
+                ErrorCode::DuplicateSequence => format!(
+                    "the batch was already written but its offset is no longer known, expected sequence {next_sequence}"
+                ),
+                _ if batch.producer_epoch > epoch => {
+                    "expected sequence 0 for a new epoch".to_owned()
+                }
+                _ if batch.producer_epoch < epoch => {
+                    format!(
+                        "the producer has since used a newer epoch, expected epoch {} and sequence {next_sequence}",
+                        epoch.0
+                    )
+                }
+                _ => format!("expected sequence {next_sequence}"),
+            };
+            (code, problem)
+        }
+        _ => return propose_error(session, cluster, replica.group, err),
+    };
+    let message = format!(
+        "{}/{}: producer {} sent epoch {} and sequence {}: {problem}",
+        replica.topic,
+        replica.group.partition,
+        batch.producer_id.0,
+        batch.producer_epoch.0,
+        batch.base_sequence,
+    );
+    Error::new(code, message).with_maybe_written(code == ErrorCode::DuplicateSequence)
+}
+
+/// Converts a failed proposal into a protocol error.
+pub(crate) fn propose_error(
+    session: &Session,
+    cluster: &Cluster,
+    group: RaftGroupId,
+    err: &ProposeError,
+) -> Error {
+    let name = || format!("{}/{}", topic_name(&cluster.machine(), group), group.partition);
+    match err {
+        ProposeError::NotLeader { .. } => cluster.not_leader(group),
+        ProposeError::Rejected(ErrorCode::ResourceExhausted) => {
+            exhausted(&format!("{} already tracks the maximum number of active producers", name()))
+        }
+        ProposeError::Rejected(code) => Error::new(*code, format!("{} rejected the batch", name())),
+        ProposeError::Retry => {
+            Error::new(ErrorCode::LeaderNotAvailable, err.to_string()).with_retry_after(LEADER_BUSY)
+        }
+        ProposeError::Overloaded => exhausted(&err.to_string()),
+        ProposeError::StorageFull => {
+            let (broker, floor) =
+                (session.core.config.broker().0, session.core.config.storage.free_min);
+            let message = format!(
+                "the disk of broker {broker} is full or has less free space than \
+                 storage.free_min = {floor}: writes are rejected until space is freed"
+            );
+            Error::new(ErrorCode::StorageFull, message).with_retry_after(limits::RETRY_AFTER)
+        }
+        // Another replica will take over leadership soon, so the producer should retry.
+        ProposeError::DiskHangs => Error::new(ErrorCode::LeaderNotAvailable, err.to_string())
+            .with_retry_after(limits::RETRY_AFTER),
+        ProposeError::Unknown => Error::new(
+            ErrorCode::RequestTimedOut,
+            format!(
+                "leadership of {} moved, so the batch may or may not have been written",
+                name()
+            ),
+        ),
+        other => {
+            Error::new(ErrorCode::UnknownServerError, other.to_string()).with_maybe_written(true)
+        }
+    }
+}

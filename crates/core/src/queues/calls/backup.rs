@@ -1,0 +1,159 @@
+//! The calls of `QueueBackupService`. An import is authorized like the declarations that it stands for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message;
+use tidelog_proto::v1;
+use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_state::queue::{ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PREFIX};
+use tidelog_types::{ErrorCode, FeatureLevel};
+
+use super::native::{name_of, open};
+use super::saved::{SavedExchange, SavedQueue};
+use super::{Access, NewQueue, QueueHandle};
+use crate::auth::{self, Resource};
+use crate::cluster::rejected;
+use crate::groups::group_name;
+use crate::queues::{Binding, Destination, Exchange, Queue, Start, exchange_resource};
+use crate::request::at_most;
+use crate::security::audit::changes::Change;
+use crate::{Error, Session, invalid};
+
+pub(crate) async fn export(
+    session: &Session,
+    request: v1::ExportQueueRequest,
+) -> Result<v1::ExportQueueResponse, Error> {
+    let handle = open(session, request.queue, Access::Describe).await?;
+    require_level(session)?;
+    let queue = handle.queue();
+    if queue.owner.is_some() {
+        return Ok(v1::ExportQueueResponse::default());
+    }
+    let exported = handle.partition(request.partition)?.call(Operation::Export(true)).await?;
+    let checkpoint = v1::QueueCheckpoint::decode(exported.progress)
+        .map_err(|err| Error::new(ErrorCode::UnknownServerError, err.to_string()))?;
+    let machine = session.core.cluster()?.machine();
+    let all = machine.queues().exchanges_in(&queue.name.namespace);
+    let mut exchanges = exchanges_of(queue, &all.map(|(name, it)| (&*name.name, &**it)).collect());
+    let count = exchanges.len();
+    exchanges.retain(|exchange| {
+        let resource = exchange_resource(&queue.name.sibling(&exchange.name));
+        session.may_describe(Resource::Topic(&resource))
+    });
+    let mut saved = SavedQueue::of(queue, exchanges);
+    saved
+        .delegator
+        .take_if(|_| !session.is_allowed(auth::Operation::Read, Resource::Topic(handle.topic())));
+    Ok(v1::ExportQueueResponse {
+        hidden_exchanges: (count - saved.exchanges.len()) as u32,
+        definition: saved.to_json(),
+        checkpoint: Some(checkpoint),
+    })
+}
+
+pub(crate) async fn import(
+    session: &Session,
+    request: v1::ImportQueueRequest,
+) -> Result<v1::ImportQueueResponse, Error> {
+    let name = name_of(request.queue);
+    super::declare::check_name("queue", &name)?;
+    let saved = SavedQueue::from_json(&request.definition)?;
+    let checkpoint = request.checkpoint.unwrap_or_default();
+    check_checkpoint(&checkpoint)?;
+    let mut new = NewQueue::new(name, saved.settings());
+    new.topic = request.topic;
+    new.owned_its_topic = saved.owns_topic;
+    // Until its progress is restored, the queue must not expire or evict records that it had finished.
+    (new.start, new.is_start_chosen) = (Start::Latest, true);
+    if let Some(id) = new.name.namespace.strip_prefix(SHARE_NAMESPACE_PREFIX) {
+        new.group = group_name(id)?;
+    }
+    let queues = session.queues();
+    queues.authorize(Access::Work, &new.topic, new.group.as_str(), false)?;
+    session.core.cluster()?.find_fresh(&new.topic, request.partition, "").await?;
+    require_level(session)?;
+    // A file can name any user, so only a caller who could grant that user anything may restore it.
+    new.delegator = saved.delegator().filter(|delegator| {
+        session.as_delegator().is_none_or(|caller| caller.user != delegator.user)
+            && session.authorize_strictly(auth::Operation::Alter).is_ok()
+    });
+    let handle = queues.declare(&new).await?;
+    if handle.topic() != new.topic {
+        let message = format!("queue {} already exists on another topic", new.name);
+        return Err(Error::new(ErrorCode::DuplicateResource, message));
+    }
+    handle.authorize(Access::Work)?;
+    let target = handle.partition(request.partition)?;
+    let detail = format!("partition={}", request.partition);
+    let change = Change::new("ImportQueue", "Queue", &new.name, detail);
+    let restore = target.call(Operation::Restore(checkpoint.encode_to_vec().into()));
+    session.audited([change], restore).await?;
+    restore_exchanges(&handle, &saved.exchanges).await?;
+    Ok(v1::ImportQueueResponse {})
+}
+
+fn require_level(session: &Session) -> Result<(), Error> {
+    let machine = session.core.cluster()?.machine();
+    machine.require(FeatureLevel::PROTECTION, "QueueBackupService").map_err(rejected)
+}
+
+fn check_checkpoint(checkpoint: &v1::QueueCheckpoint) -> Result<(), Error> {
+    at_most(checkpoint.unfinished.len(), ENTRIES_PER_QUEUE_MAX, "unfinished records")?;
+    let offsets = checkpoint.unfinished.iter().map(|record| record.offset);
+    let offsets = [-1].into_iter().chain(offsets).chain([checkpoint.next_offset]);
+    match offsets.is_sorted_by(|earlier, later| earlier < later) {
+        true => Ok(()),
+        false => Err(invalid("the offsets of a checkpoint must ascend from 0 to next_offset")),
+    }
+}
+
+/// The exchanges from which a record can reach `queue`, each with the bindings on that way.
+///
+/// The dead-letter exchange belongs to the backups of the queues that it leads to. Restored without
+/// its bindings, it would drop the dead letters.
+fn exchanges_of(queue: &Queue, all: &BTreeMap<&str, &Exchange>) -> Vec<SavedExchange> {
+    let leads_on = |binding: &Binding, found: &BTreeSet<&str>| match &binding.destination {
+        Destination::Exchange(name) => found.contains(name.as_str()),
+        destination => *destination == Destination::Queue(queue.id),
+    };
+    let mut found = BTreeSet::new();
+    loop {
+        let before = found.len();
+        for (name, exchange) in all {
+            if exchange.alternate.as_deref().is_some_and(|alternate| found.contains(alternate))
+                || exchange.bindings.iter().any(|binding| leads_on(binding, &found))
+            {
+                found.insert(*name);
+            }
+        }
+        if found.len() == before {
+            break;
+        }
+    }
+    let saved = all.iter().filter(|(name, _)| found.contains(*name));
+    let save = |(name, exchange): (&&str, &&Exchange)| {
+        let bindings = exchange.bindings.iter().filter(|binding| leads_on(binding, &found));
+        SavedExchange::of(name, exchange, bindings)
+    };
+    saved.map(save).collect()
+}
+
+/// Declares all exchanges before any binding, because a binding can lead to one of them.
+async fn restore_exchanges(handle: &QueueHandle, saved: &[SavedExchange]) -> Result<(), Error> {
+    let (queues, queue) = (&handle.queues, handle.queue());
+    for exchange in saved {
+        let (name, new) = (queue.name.sibling(&exchange.name), exchange.without_bindings());
+        let kind = new.kind;
+        if queues.declare_exchange(&name, new).await?.kind != kind {
+            let message = format!("exchange {name} already exists, but its type is not {kind:?}");
+            return Err(Error::new(ErrorCode::DuplicateResource, message));
+        }
+    }
+    for exchange in saved {
+        let name = queue.name.sibling(&exchange.name);
+        for binding in exchange.bindings(queue.id) {
+            queues.bind(&name, binding).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,237 @@
+//! Manages exchanges and bindings, and publishes through them.
+//!
+//! As in RabbitMQ, publishing needs Write on the exchange alone. A binding needs Read on its source
+//! and Write on its destination. A publisher who is denied Write on a queue's topic never reaches it.
+
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, FutureExt, try_join_all};
+use tidelog_proto::v1::Record;
+use tidelog_state::metadata::{Hop, QueueChange, QueueTables};
+use tidelog_types::ErrorCode;
+
+use super::declare::check_name;
+use super::{Access, QueueHandle, Queues, Response};
+use crate::auth::{Operation, Resource};
+use crate::config::AuthorizationMode;
+use crate::queues::{
+    Binding, Destination, Exchange, QualifiedName, Queue, ROUTING_KEY, exchange_resource,
+    text_header,
+};
+use crate::security::audit::changes::Change;
+use crate::security::permit::Route;
+use crate::{Error, invalid};
+
+/// The most bytes of a binding's headers.
+const BINDING_BYTES_MAX: usize = 4 << 10;
+
+impl Queues {
+    /// Looks up an exchange. Refreshes the metadata before it reports that there is none.
+    #[inline(never)]
+    pub fn exchange<'a>(&'a self, name: &'a QualifiedName) -> Response<'a, Option<Arc<Exchange>>> {
+        Box::pin(async move {
+            self.authorize_exchange(Operation::Describe, name)?;
+            self.find_exchange(name).await
+        })
+    }
+
+    /// Returns the exchange with this name, and creates it if there is none.
+    #[inline(never)]
+    pub fn declare_exchange<'a>(
+        &'a self,
+        name: &'a QualifiedName,
+        new: Exchange,
+    ) -> Response<'a, Arc<Exchange>> {
+        Box::pin(async move {
+            check_name("exchange", name)?;
+            if let Some(existing) = self.session.core.cluster()?.machine().queues().exchange(name) {
+                return self.authorize_exchange(Operation::Describe, name).map(|()| existing);
+            }
+            self.authorize_exchange(Operation::Create, name)?;
+            if let Some(alternate) = &new.alternate {
+                self.authorize_exchange(Operation::Read, name)?;
+                let alternate = if alternate.is_empty() { "amq.default" } else { alternate };
+                self.authorize_exchange(Operation::Write, &name.sibling(alternate))?;
+            }
+            let audit = Change::new("CreateExchange", "Exchange", name, format!("{:?}", new.kind));
+            self.change(QueueChange::CreateExchange(name.clone(), new), audit).await?;
+            self.find_exchange(name).await?.ok_or_else(|| no_exchange(name))
+        })
+    }
+
+    /// Deletes an exchange, if it exists.
+    #[inline(never)]
+    pub fn delete_exchange<'a>(&'a self, name: &'a QualifiedName) -> Response<'a, ()> {
+        Box::pin(async move {
+            self.authorize_exchange(Operation::Delete, name)?;
+            let audit = Change::new("DeleteExchange", "Exchange", name, "");
+            self.change(QueueChange::DeleteExchange(name.clone()), audit).await
+        })
+    }
+
+    /// Adds a binding to the exchange `source`, unless it has it.
+    #[inline(never)]
+    pub fn bind<'a>(&'a self, source: &'a QualifiedName, binding: Binding) -> Response<'a, ()> {
+        Box::pin(async move {
+            let audit = self.check_binding("Bind", source, &binding)?;
+            let exchange = self.find_exchange(source).await?.ok_or_else(|| no_exchange(source))?;
+            if exchange.bindings.contains(&binding) {
+                return Ok(());
+            }
+            self.change(QueueChange::Bind(source.clone(), binding), audit).await
+        })
+    }
+
+    /// Removes a binding from the exchange `source`, if it has it.
+    #[inline(never)]
+    pub fn unbind<'a>(&'a self, source: &'a QualifiedName, binding: Binding) -> Response<'a, ()> {
+        Box::pin(async move {
+            let audit = self.check_binding("Unbind", source, &binding)?;
+            self.change(QueueChange::Unbind(source.clone(), binding), audit).await
+        })
+    }
+
+    /// Queues a copy of `record` for each queue that `exchange` routes it to, by its header
+    /// [`ROUTING_KEY`]. Returns `None` if there is none, or a future that resolves once all copies
+    /// are on disk at a quorum. The copies are not atomic.
+    #[inline(never)]
+    pub fn publish<'a>(
+        &'a self,
+        exchange: &'a QualifiedName,
+        record: &'a Record,
+    ) -> Response<'a, Option<BoxFuture<'static, Result<(), Error>>>> {
+        Box::pin(async move {
+            let targets = if exchange.name.is_empty() {
+                let name = exchange.sibling(text_header(record, ROUTING_KEY).unwrap_or_default());
+                Vec::from_iter(self.find(&name, Access::Send)?.map(|queue| (queue, Route::Direct)))
+            } else {
+                self.routed(exchange, record).await?
+            };
+            // A refused message reaches no queue at all.
+            let permits = targets.iter().map(|(target, route)| target.permit(*route));
+            let permits = permits.collect::<Result<Vec<_>, _>>()?;
+            let mut sends = Vec::new();
+            for ((target, _), permit) in targets.iter().zip(permits) {
+                let sent = target.enqueue(Ok(permit), || target.accept(record.clone())).await;
+                // A queue may be deleted at any time. Its copy is then gone with it.
+                sends.push(sent.map(|sent| match sent {
+                    Err(error) if error.error_code() != Ok(ErrorCode::ResourceNotFound) => {
+                        Err(error)
+                    }
+                    _ => Ok(()),
+                }));
+            }
+            Ok((!sends.is_empty()).then(|| try_join_all(sends).map(|sent| sent.map(drop)).boxed()))
+        })
+    }
+
+    /// Checks what can be checked of a [`Queues::publish`] before its record has arrived.
+    ///
+    /// # Errors
+    /// If the caller may not write to the exchange, or to the queue that the default exchange routes to.
+    pub fn authorize_publish(&self, exchange: &QualifiedName, key: &str) -> Result<(), Error> {
+        match &*exchange.name {
+            _ if self.session.core.authorization() != AuthorizationMode::Enforce => Ok(()),
+            "" => self.find(&exchange.sibling(key), Access::Send).map(drop),
+            _ => self.authorize_exchange(Operation::Write, exchange),
+        }
+    }
+
+    /// Counts a message that [`Queues::publish`] has routed to no queue.
+    pub fn count_unroutable(&self) {
+        self.session.core.queues.unroutable.add(1);
+    }
+
+    /// Waits until this broker knows all queues and bindings that exist now.
+    #[inline(never)]
+    pub fn refresh(&self) -> Response<'_, ()> {
+        Box::pin(async move { self.session.core.cluster()?.refresh().await })
+    }
+
+    async fn routed(
+        &self,
+        name: &QualifiedName,
+        record: &Record,
+    ) -> Result<Vec<(QueueHandle, Route)>, Error> {
+        self.authorize_exchange(Operation::Write, name)?;
+        if self.find_exchange(name).await?.ok_or_else(|| no_exchange(name))?.internal {
+            let message = format!("cannot publish to the internal exchange {name}");
+            return Err(Error::new(ErrorCode::TopicAuthorizationFailed, message));
+        }
+        let queues = route(self.session.core.cluster()?.machine().queues(), name, record);
+        let open = |(queue, hop)| {
+            let route = if hop == Hop::Binding { Route::Delegated } else { Route::Direct };
+            Some((QueueHandle::new(self, &queue).ok()?, route))
+        };
+        Ok(queues.into_iter().filter_map(open).collect())
+    }
+
+    async fn find_exchange(&self, name: &QualifiedName) -> Result<Option<Arc<Exchange>>, Error> {
+        let cluster = self.session.core.cluster()?;
+        if let Some(found) = cluster.machine().queues().exchange(name) {
+            return Ok(Some(found));
+        }
+        cluster.refresh().await?;
+        Ok(cluster.machine().queues().exchange(name))
+    }
+
+    fn check_binding(
+        &self,
+        action: &'static str,
+        source: &QualifiedName,
+        binding: &Binding,
+    ) -> Result<Change, Error> {
+        self.authorize_exchange(Operation::Read, source)?;
+        let destination = match &binding.destination {
+            Destination::Exchange(name) => {
+                self.authorize_exchange(Operation::Write, &source.sibling(name))?;
+                source.sibling(name)
+            }
+            Destination::Queue(id) => {
+                let queue = self.session.core.cluster()?.machine().queues().get(*id).cloned();
+                let queue = queue.ok_or_else(|| {
+                    Error::new(ErrorCode::ResourceNotFound, "the queue was deleted")
+                })?;
+                QueueHandle::new(self, &queue)?.authorize(Access::Send)?;
+                queue.name.clone()
+            }
+            _ => return Err(invalid("unknown kind of destination")),
+        };
+        let bytes = binding
+            .headers
+            .iter()
+            .map(|(name, value)| name.len() + value.as_ref().map_or(0, Vec::len));
+        if bytes.sum::<usize>() > BINDING_BYTES_MAX {
+            return Err(invalid(format!(
+                "the arguments of a binding may have at most {BINDING_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(Change::new(
+            action,
+            "Exchange",
+            source,
+            format!("to={destination} key={:?}", binding.routing_key),
+        ))
+    }
+
+    fn authorize_exchange(&self, operation: Operation, name: &QualifiedName) -> Result<(), Error> {
+        self.session.authorize(operation, Resource::Topic(&exchange_resource(name)))
+    }
+}
+
+/// The queues that `exchange` routes a record to, with the last hop to each.
+pub(crate) fn route(
+    tables: &QueueTables,
+    exchange: &QualifiedName,
+    record: &Record,
+) -> Vec<(Arc<Queue>, Hop)> {
+    let headers: Vec<_> =
+        record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect();
+    let key = text_header(record, ROUTING_KEY).unwrap_or_default();
+    let hops = tables.trace_route(exchange, key, &headers).into_iter();
+    hops.filter_map(|(id, hop)| Some((Arc::clone(tables.get(id)?), hop))).collect()
+}
+
+fn no_exchange(name: &QualifiedName) -> Error {
+    Error::new(ErrorCode::ResourceNotFound, format!("exchange {name} does not exist"))
+}

@@ -1,0 +1,150 @@
+//! The `share.*` configs of a share group, and the queue settings that they stand for.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use jiff::{Span, SpanRelativeTo};
+use tidelog_state::metadata::QueueChange;
+use tidelog_types::{ErrorCode, Timestamp};
+
+use super::ShareGroup;
+use crate::Error;
+use crate::auth::{Operation, Resource};
+use crate::queues::calls::Response;
+use crate::queues::{QueueSettings, Start};
+use crate::security::audit::changes::Change;
+
+const RESET: &str = "share.auto.offset.reset";
+const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
+const ISOLATION: &str = "share.isolation.level";
+const LOCK_DURATION: &str = "share.record.lock.duration.ms";
+
+/// The configs that a share group can have, with Kafka's defaults.
+pub const CONFIG_DEFAULTS: [(&str, &str); 4] = [
+    (RESET, "latest"),
+    (DELIVERY_LIMIT, "5"),
+    (ISOLATION, "read_uncommitted"),
+    (LOCK_DURATION, "30000"),
+];
+
+type Configs = BTreeMap<String, String>;
+
+impl ShareGroup {
+    /// The configs that are set.
+    ///
+    /// # Errors
+    /// If the caller may not read them.
+    pub fn configs(&self) -> Result<Configs, Error> {
+        self.queues
+            .session
+            .authorize(Operation::DescribeConfigs, Resource::Group(self.name.as_str()))?;
+        Ok(self.stored_configs())
+    }
+
+    /// Sets configs, or removes those whose value is `None`. They also apply to the existing queues.
+    #[inline(never)]
+    pub fn change_configs(
+        &self,
+        changes: Vec<(String, Option<String>)>,
+        validate_only: bool,
+    ) -> Response<'_, ()> {
+        Box::pin(async move {
+            let session = &self.queues.session;
+            session.authorize(Operation::AlterConfigs, Resource::Group(self.name.as_str()))?;
+            self.cluster.refresh().await?;
+            let mut configs = self.stored_configs();
+            for (name, value) in changes {
+                match value {
+                    Some(value) => configs.insert(name, value),
+                    None => configs.remove(&name),
+                };
+            }
+            let (settings, _) = interpret(&configs, session.core.now())?;
+            if validate_only {
+                return Ok(());
+            }
+            let audit = || Change::new("AlterConfigs", "Group", &self.name, format!("{configs:?}"));
+            self.queues
+                .change(
+                    QueueChange::ConfigureShareGroup(self.name.clone(), configs.clone()),
+                    audit(),
+                )
+                .await?;
+            let (first, machine) = (self.queue_name(""), self.cluster.machine());
+            let queues = machine
+                .queues()
+                .from_name(&first)
+                .take_while(|it| it.name.namespace == first.namespace);
+            for id in Vec::from_iter(queues.filter(|it| it.settings != settings).map(|it| it.id)) {
+                self.queues
+                    .change(QueueChange::Configure(id, Box::new(settings.clone())), audit())
+                    .await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// How long the group's members may keep a record, in milliseconds.
+    #[must_use]
+    pub fn lock_duration_ms(&self) -> u64 {
+        let configured = self.stored_configs().get(LOCK_DURATION).and_then(|ms| ms.parse().ok());
+        configured.unwrap_or_else(|| QueueSettings::default().lease_ms)
+    }
+
+    pub(super) fn stored_configs(&self) -> Configs {
+        self.cluster
+            .machine()
+            .queues()
+            .share_group_configs(self.name.as_str())
+            .cloned()
+            .unwrap_or_default()
+    }
+}
+
+pub(super) fn interpret(
+    configs: &Configs,
+    now: Timestamp,
+) -> Result<(QueueSettings, Start), Error> {
+    let refuse = |message: String| Error::new(ErrorCode::InvalidConfig, message);
+    let mut values = BTreeMap::from(CONFIG_DEFAULTS);
+    for (name, value) in configs {
+        let supported = || CONFIG_DEFAULTS.map(|(name, _)| name).join(", ");
+        let unknown = || {
+            refuse(format!("group config {name:.100} is not supported: use one of {}", supported()))
+        };
+        *values.get_mut(name.as_str()).ok_or_else(unknown)? = value;
+    }
+    let wrong = |name: &str, allowed: &str| {
+        refuse(format!("{name} is {:.100?}, but must be {allowed}", values[name]))
+    };
+    let number = |name: &str, range: RangeInclusive<u64>| {
+        let value = values[name].parse().ok().filter(|value| range.contains(value));
+        value.ok_or_else(|| {
+            wrong(name, &format!("a number from {} to {}", range.start(), range.end()))
+        })
+    };
+    let mut settings = QueueSettings::default();
+    settings.lease_ms = number(LOCK_DURATION, 1_000..=3_600_000)?;
+    settings.delivery_limit = Some(number(DELIVERY_LIMIT, 1..=i16::MAX as u64)?);
+    settings.read_committed = match values[ISOLATION] {
+        "read_committed" => true,
+        "read_uncommitted" => false,
+        _ => return Err(wrong(ISOLATION, "read_committed or read_uncommitted")),
+    };
+    let start = start(values[RESET], now)
+        .ok_or_else(|| wrong(RESET, "earliest, latest or by_duration:PnDTnHnMnS"))?;
+    Ok((settings, start))
+}
+
+fn start(value: &str, now: Timestamp) -> Option<Start> {
+    match value {
+        "earliest" => Some(Start::Earliest),
+        "latest" => Some(Start::Latest),
+        _ => {
+            let span: Span =
+                value.strip_prefix("by_duration:").filter(|it| it.len() < 64)?.parse().ok()?;
+            let ago = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.as_millis();
+            Some(Start::Time(Timestamp(now.0.checked_sub_unsigned(ago.try_into().ok()?)?)))
+        }
+    }
+}

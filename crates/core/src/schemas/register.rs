@@ -1,0 +1,262 @@
+//! Looks up, checks and registers the schemas that clients submit.
+
+use std::sync::Arc;
+
+use tidelog_proto::v1;
+use tidelog_schema::Schema;
+use tidelog_state::metadata::{
+    SCHEMA_NUMBER_MAX, SchemaChange, SchemaTables, StoredReference, StoredSchema,
+};
+use tidelog_types::schema::{RegistryMode, SCHEMA_BYTES_MAX, SchemaFormat, SchemaId};
+
+use super::change::{Outcome, check_writable};
+use super::read::{existing_versions, version, versions};
+use super::{Deleted, Problem, Registry, RegistryError, Response, Version, parsed};
+use crate::auth::{Operation, Resource};
+use crate::calls::Class;
+use crate::limits;
+use crate::security::audit::changes::Change;
+
+/// The most incompatibilities that are reported.
+const REASONS_MAX: usize = 10;
+
+const REFERENCE_NAME_BYTES_MAX: usize = 1_024;
+
+/// The id and the version that a schema had in another registry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Import {
+    /// The id.
+    pub id: Option<SchemaId>,
+    /// The version.
+    pub version: Option<u32>,
+}
+
+/// A submitted schema.
+struct Candidate {
+    parsed: Arc<Schema>,
+    stored: StoredSchema,
+}
+
+impl Candidate {
+    /// The newest of `versions` that has an equivalent schema.
+    fn find_in(&self, versions: Vec<Version>) -> Option<Version> {
+        // Compare the texts too, in case a release normalizes them differently.
+        let StoredSchema { guid, format, text, references, .. } = &self.stored;
+        versions.into_iter().rfind(|Version { schema: it, .. }| {
+            it.guid == *guid || (it.format, &it.text, &it.references) == (*format, text, references)
+        })
+    }
+}
+
+impl Registry<'_> {
+    /// Finds the version of a subject that has an equivalent schema.
+    pub fn look_up<'a>(
+        &'a self,
+        subject: &'a str,
+        schema: &'a v1::Schema,
+        deleted: Deleted,
+    ) -> Response<'a, Version> {
+        Box::pin(async move {
+            self.authorize(Operation::Describe, subject)?;
+            let _permit = self.session.admit(Class::Schema)?;
+            // Serializers look up their schema when they start, even while the controller is down.
+            match self.look_up_in(self.tables()?, subject, schema, deleted).await {
+                Err(_) => {
+                    self.look_up_in(self.fresh_tables().await?, subject, schema, deleted).await
+                }
+                found => found,
+            }
+        })
+    }
+
+    async fn look_up_in(
+        &self,
+        tables: Arc<SchemaTables>,
+        subject: &str,
+        schema: &v1::Schema,
+        deleted: Deleted,
+    ) -> Result<Version, RegistryError> {
+        let versions = existing_versions(&tables, subject, deleted)?;
+        let missing =
+            || Problem::SchemaNotFound.because(format!("subject {subject:?} has no such schema"));
+        self.parse(&tables, schema).await?.find_in(versions).ok_or_else(missing)
+    }
+
+    /// Returns why a schema is not compatible with a subject's version `against`, where 0 is the
+    /// latest. Without one, it is checked as a registration would be.
+    pub fn check<'a>(
+        &'a self,
+        subject: &'a str,
+        schema: &'a v1::Schema,
+        against: Option<u32>,
+    ) -> Response<'a, Vec<String>> {
+        Box::pin(async move {
+            self.authorize(Operation::Describe, subject)?;
+            let _permit = self.session.admit(Class::Schema)?;
+            let tables = self.fresh_tables().await?;
+            let earlier = match against {
+                // Build tools check the first version of a subject against its "latest".
+                Some(0) => Vec::from_iter(versions(&tables, subject, Deleted::Hidden).pop()),
+                Some(number) => vec![version(&tables, subject, Some(number), Deleted::Hidden)?],
+                None => versions(&tables, subject, Deleted::Hidden),
+            };
+            let candidate = self.parse(&tables, schema).await?;
+            self.incompatibilities(&tables, subject, &candidate, earlier).await
+        })
+    }
+
+    /// Adds a version to a subject, or returns the version that has an equivalent schema.
+    pub fn register<'a>(
+        &'a self,
+        subject: &'a str,
+        schema: &'a v1::Schema,
+        import: Import,
+    ) -> Response<'a, Version> {
+        Box::pin(async move {
+            self.authorize(Operation::Write, subject)?;
+            if import.id.is_some() {
+                // All subjects share the ids, and the highest one would leave none for them.
+                self.session.authorize(Operation::AlterConfigs, Resource::Cluster)?;
+            }
+            let _permit = self.session.admit(Class::Schema)?;
+            let audit = Change::new("RegisterSchema", "Subject", subject, "");
+            self.change(audit, |tables| {
+                Box::pin(self.plan_registration(tables, subject, schema, import))
+            })
+            .await
+        })
+    }
+
+    async fn plan_registration(
+        &self,
+        tables: Arc<SchemaTables>,
+        subject: &str,
+        schema: &v1::Schema,
+        import: Import,
+    ) -> Result<Outcome<Version>, RegistryError> {
+        let (candidate, live) =
+            (self.parse(&tables, schema).await?, versions(&tables, subject, Deleted::Hidden));
+        let mut matching = live.clone();
+        matching.retain(|it| {
+            import.id.is_none_or(|id| id == it.id)
+                && import.version.is_none_or(|number| number == it.number)
+        });
+        if let Some(existing) = candidate.find_in(matching) {
+            return Ok(Outcome::Done(existing));
+        }
+        check_writable(&tables, subject)?;
+        check_import(&tables, subject, import)?;
+        if import.id.is_none() {
+            let reasons = self.incompatibilities(&tables, subject, &candidate, live).await?;
+            if !reasons.is_empty() {
+                let level = tables.compatibility(Some(subject));
+                return Err(Problem::Incompatible.because(format!(
+                    "the schema is incompatible with subject {subject:?}, whose compatibility level is {level}: {}",
+                    reasons.join("; ")
+                )));
+            }
+        }
+        let (subject, revision) = (subject.to_owned(), tables.revision(subject));
+        let (schema, Import { id, version }) = (candidate.stored, import);
+        Ok(Outcome::Propose(SchemaChange::Register { subject, revision, schema, id, version }))
+    }
+
+    async fn parse(
+        &self,
+        tables: &Arc<SchemaTables>,
+        schema: &v1::Schema,
+    ) -> Result<Candidate, RegistryError> {
+        let invalid = |message: String| Problem::InvalidSchema.because(message);
+        if schema.text.len() > SCHEMA_BYTES_MAX {
+            return Err(invalid(format!(
+                "the schema has {} bytes, but the limit is {SCHEMA_BYTES_MAX}",
+                schema.text.len()
+            )));
+        } else if schema.references.len() > limits::SCHEMA_DEPENDENCIES_MAX {
+            return Err(invalid(format!(
+                "a schema can have at most {} references",
+                limits::SCHEMA_DEPENDENCIES_MAX
+            )));
+        }
+        let format = match schema.format.as_str() {
+            "" => SchemaFormat::default(),
+            name => name.parse().map_err(|err| invalid(format!("{err}")))?,
+        };
+        let references = schema.references.iter().map(|it| self.resolve(tables, format, it));
+        let references = references.collect::<Result<Vec<_>, _>>()?;
+        let (tables, text) = (Arc::clone(tables), schema.text.clone());
+        parsed::run(&self.session.core, move |_| {
+            let parsed =
+                parsed::parse(format, &text, &parsed::dependencies(&tables, &references)?)?;
+            let guid = parsed::guid(&parsed, &references);
+            let stored = StoredSchema::new(guid, format, parsed.text().to_owned(), references);
+            Ok(Candidate { parsed: Arc::new(parsed), stored })
+        })
+        .await
+    }
+
+    fn resolve(
+        &self,
+        tables: &SchemaTables,
+        format: SchemaFormat,
+        reference: &v1::SchemaReference,
+    ) -> Result<StoredReference, RegistryError> {
+        let v1::SchemaReference { name, subject, version: number } = reference;
+        let invalid = |why: &str| {
+            Problem::InvalidSchema.because(format!("reference {:?}: {why}", format!("{name:.200}")))
+        };
+        if !(1..=REFERENCE_NAME_BYTES_MAX).contains(&name.len()) {
+            return Err(invalid(&format!(
+                "its name must have 1 to {REFERENCE_NAME_BYTES_MAX} bytes"
+            )));
+        }
+        self.authorize(Operation::Describe, subject)?;
+        let found = version(tables, subject, Some(*number).filter(|it| *it > 0), Deleted::Hidden);
+        let found = found.map_err(|it| invalid(&it.error.message))?;
+        if found.schema.format != format {
+            return Err(invalid(&format!("it is a {} schema, not {format}", found.schema.format)));
+        }
+        Ok(StoredReference::new(name.clone(), subject.clone(), found.number, found.id))
+    }
+
+    /// Checks the candidate against the last of `earlier`, or against all for a transitive level.
+    async fn incompatibilities(
+        &self,
+        tables: &Arc<SchemaTables>,
+        subject: &str,
+        candidate: &Candidate,
+        earlier: Vec<Version>,
+    ) -> Result<Vec<String>, RegistryError> {
+        let (level, mut reasons) = (tables.compatibility(Some(subject)), Vec::new());
+        let count = if level.is_transitive() { earlier.len() } else { 1 };
+        // One step per version, so that other calls get their turn in between.
+        for Version { number, schema, .. } in earlier.into_iter().rev().take(count) {
+            let (tables, new) = (Arc::clone(tables), Arc::clone(&candidate.parsed));
+            let found = parsed::run(&self.session.core, move |cache| {
+                Ok(new.check(&*cache.get(&tables, &schema)?, level))
+            });
+            reasons.extend(found.await?.iter().map(|it| format!("version {number}: {it}")));
+            if reasons.len() >= REASONS_MAX {
+                reasons.truncate(REASONS_MAX);
+                break;
+            }
+        }
+        Ok(reasons)
+    }
+}
+
+fn check_import(tables: &SchemaTables, subject: &str, import: Import) -> Result<(), RegistryError> {
+    let mut numbers = import.id.map(|id| id.0).into_iter().chain(import.version);
+    let problem = match (tables.mode(Some(subject)), import) {
+        _ if numbers.any(|it| !(1..=SCHEMA_NUMBER_MAX).contains(&it)) => {
+            "takes only ids and versions from 1 to 2^31 - 1"
+        }
+        (RegistryMode::Import, Import { id: None, .. }) => {
+            "is in mode IMPORT, so a schema needs an id"
+        }
+        (RegistryMode::Import, _) | (_, Import { id: None, version: None }) => return Ok(()),
+        _ => "is not in mode IMPORT, so a schema cannot have an id or a version",
+    };
+    Err(Problem::NotPermitted.because(format!("subject {subject:?} {problem}")))
+}

@@ -1,0 +1,164 @@
+//! Checks produced records against their topic's schemas and `record.format`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tidelog_schema::Schema;
+use tidelog_state::metadata::{ContentRules, SchemaTables, SchemaValidation};
+use tidelog_types::batch::{self, BatchError, Record};
+use tidelog_types::event::Envelope;
+use tidelog_types::schema::SchemaId;
+use tidelog_types::{ErrorCode, TopicName};
+use tokio::time::{Instant, timeout_at};
+
+use super::ParsedSchemas;
+use crate::cluster::Cluster;
+use crate::produce::invalid_batch;
+use crate::request::task_failed;
+use crate::{Core, Error, limits};
+
+/// Why a batch did not pass.
+enum Refusal {
+    Batch(BatchError),
+    /// The record with this index has a schema that this broker does not find in the subject.
+    UnknownSchema(usize, String),
+    Record(usize, String),
+}
+
+/// The check of the keys or the values of one batch.
+struct Part<'a> {
+    name: &'static str,
+    validation: SchemaValidation,
+    subject: String,
+    tables: &'a SchemaTables,
+    cache: &'a ParsedSchemas,
+    /// The ids that were found in the subject, each with its schema if payloads are checked.
+    known: BTreeMap<SchemaId, Option<Arc<Schema>>>,
+}
+
+/// Checks the records of a batch whose framing is valid, on a blocking thread. One bad record refuses
+/// the batch.
+pub(crate) async fn check(
+    core: &Core,
+    cluster: &Cluster,
+    topic: &TopicName,
+    rules: ContentRules,
+    batch: &Bytes,
+    deadline: Instant,
+) -> Result<(), Error> {
+    let attempts = async {
+        // As for the framing, only one batch at a time may decompress to a large size.
+        let (mut slots, mut bytes_max, mut is_fresh) =
+            (&core.validation_slots, limits::SMALL_BATCH_BYTES_MAX, false);
+        loop {
+            let slot = Arc::clone(slots).acquire_owned().await;
+            let (tables, cache) =
+                (Arc::clone(cluster.machine().schemas()), Arc::clone(&core.schemas));
+            let (name, batch) = (topic.clone(), batch.clone());
+            let work =
+                move || (check_batch(&batch, bytes_max, &name, rules, &tables, &cache), slot).0;
+            match core.env.blocking(work).await.map_err(task_failed)? {
+                Ok(()) => return Ok(()),
+                Err(Refusal::Batch(BatchError::TooLarge { .. }))
+                    if bytes_max < limits::DECOMPRESSED_BYTES_MAX =>
+                {
+                    (slots, bytes_max) =
+                        (&core.decompression_slots, limits::DECOMPRESSED_BYTES_MAX);
+                }
+                // The producer may just have registered the schema through another broker.
+                Err(Refusal::UnknownSchema(..)) if !std::mem::replace(&mut is_fresh, true) => {
+                    cluster.refresh().await?
+                }
+                Err(Refusal::Batch(err)) => return Err(invalid_batch(err)),
+                Err(Refusal::UnknownSchema(index, why) | Refusal::Record(index, why)) => {
+                    let message =
+                        format!("topic {topic} refuses record {index} of the batch: {why}");
+                    return Err(Error::new(ErrorCode::InvalidRecord, message));
+                }
+            }
+        }
+    };
+    let timed_out =
+        |_| Err(Error::new(ErrorCode::RequestTimedOut, "timed out validating the batch's records"));
+    timeout_at(deadline, attempts)
+        .await
+        .unwrap_or_else(timed_out)
+        .map_err(|error| error.with_maybe_written(false))
+}
+
+fn check_batch(
+    batch: &Bytes,
+    bytes_max: usize,
+    topic: &TopicName,
+    rules: ContentRules,
+    tables: &SchemaTables,
+    cache: &ParsedSchemas,
+) -> Result<(), Refusal> {
+    let [mut keys, mut values] =
+        [("key", rules.key), ("value", rules.value)].map(|(name, validation)| Part {
+            name,
+            validation,
+            subject: format!("{topic}-{name}"),
+            tables,
+            cache,
+            known: BTreeMap::new(),
+        });
+    for (index, record) in batch::records(batch, bytes_max).map_err(Refusal::Batch)?.enumerate() {
+        let record = record.map_err(Refusal::Batch)?;
+        keys.check(index, record.key.as_deref())?;
+        values.check(index, record.value.as_deref())?;
+        if rules.needs_cloud_events && record.value.is_some() {
+            check_event(&record).map_err(|why| Refusal::Record(index, why))?;
+        }
+    }
+    Ok(())
+}
+
+fn check_event(record: &Record) -> Result<(), String> {
+    let headers = record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref()));
+    match Envelope::read(headers, record.value.as_ref()).missing_attribute() {
+        Some(name) => Err(format!(
+            "record.format is cloudevents, but it lacks the attribute {name} (header ce_{name})"
+        )),
+        None => Ok(()),
+    }
+}
+
+impl Part<'_> {
+    fn check(&mut self, index: usize, bytes: Option<&[u8]>) -> Result<(), Refusal> {
+        let Some(bytes) = bytes.filter(|_| self.validation != SchemaValidation::None) else {
+            return Ok(());
+        };
+        let name = self.name;
+        let Some((id, payload)) = SchemaId::split_prefix(bytes) else {
+            return Err(Refusal::Record(
+                index,
+                format!("its {name} does not start with a schema id"),
+            ));
+        };
+        if !self.known.contains_key(&id) {
+            let schema = self.look_up(index, id)?;
+            self.known.insert(id, schema);
+        }
+        let validated = self.known[&id].as_ref().map_or(Ok(()), |schema| schema.validate(payload));
+        validated.map_err(|err| {
+            Refusal::Record(index, format!("its {name} does not match schema {id}: {err}"))
+        })
+    }
+
+    fn look_up(&self, index: usize, id: SchemaId) -> Result<Option<Arc<Schema>>, Refusal> {
+        let Self { name, subject, tables, .. } = self;
+        let is_live =
+            tables.subject(subject).is_some_and(|it| it.live().any(|(_, live)| live == id));
+        let Some(stored) = tables.schema(id).filter(|_| is_live) else {
+            let why = format!(
+                "its {name} has schema id {id}, which is not registered in subject {subject}"
+            );
+            return Err(Refusal::UnknownSchema(index, why));
+        };
+        let parsed =
+            (self.validation == SchemaValidation::Full).then(|| self.cache.get(tables, stored));
+        parsed.transpose().map_err(|it| Refusal::Record(index, it.error.message))
+    }
+}

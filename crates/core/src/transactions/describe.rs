@@ -1,0 +1,210 @@
+//! `DescribeTransaction` and `ListTransactions`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use tidelog_proto::v1::{
+    DescribeTransactionRequest, DescribeTransactionResponse, ListTransactionsRequest,
+    ListTransactionsResponse, TopicPartition, TransactionListing, TransactionState,
+};
+use tidelog_state::transaction::{Participant, Phase, Table, Transaction};
+use tidelog_types::{ErrorCode, FeatureLevel, TransactionalId};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::coordinator::LocalTransaction;
+use super::producer::deadline;
+use super::route::route;
+use super::{authorized_id, transactional_id};
+use crate::auth::{Operation, Resource};
+use crate::cluster::Cluster;
+use crate::coordinator::{LocalCoordinator, coordinator_ids};
+use crate::{Error, Session, limits};
+
+/// How long another broker may take to list the ids that it coordinates.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The delay before retrying when a coordinator has no reachable leader.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+pub(crate) async fn describe(
+    session: &Session,
+    request: DescribeTransactionRequest,
+) -> Result<DescribeTransactionResponse, Error> {
+    let id = authorized_id(session, Operation::Describe, &request.transactional_id)?;
+    if !may_have_transactions(&*session.core.cluster()?).await? {
+        return Err(not_found(&id));
+    }
+    let response = route(session, &id, &request, deadline(), describe_local).await?;
+    Ok(hide_unauthorized(session, response))
+}
+
+pub(super) async fn describe_local(
+    local: LocalTransaction,
+) -> Result<DescribeTransactionResponse, Error> {
+    local.linearize().await?;
+    let transaction = local.read(|it| it.cloned()).ok_or_else(|| not_found(&local.id))?;
+    let mut response = DescribeTransactionResponse {
+        transaction: Some(listing(&local.id, &transaction)),
+        ..Default::default()
+    };
+    let machine = local.led.cluster.machine();
+    for participant in transaction.participants() {
+        match participant {
+            Participant::Partition(at) => {
+                response.partitions.extend(machine.topic(at.topic).map(|topic| TopicPartition {
+                    topic: topic.name.to_string(),
+                    partition: at.partition.0,
+                }))
+            }
+            Participant::Group(name) => response.group_ids.push(name.to_string()),
+            _ => {}
+        }
+    }
+    response.partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok(response)
+}
+
+pub(super) fn hide_unauthorized(
+    session: &Session,
+    mut response: DescribeTransactionResponse,
+) -> DescribeTransactionResponse {
+    response.partitions.retain(|it| session.may_describe(Resource::Topic(&it.topic)));
+    response.group_ids.retain(|it| session.may_describe(Resource::Group(it)));
+    response
+}
+
+/// Lists one page of ids. For another broker, lists only those that this broker coordinates.
+pub(crate) async fn list(
+    session: &Session,
+    request: ListTransactionsRequest,
+) -> Result<ListTransactionsResponse, Error> {
+    if !request.after.is_empty() {
+        transactional_id(&request.after)?;
+    }
+    let cluster = session.core.cluster()?;
+    if !session.may_forward() {
+        return Ok(list_local(&cluster, &request).await);
+    }
+    if !may_have_transactions(&cluster).await? {
+        return Ok(ListTransactionsResponse::default());
+    }
+    let (mut request, mut transactions, deadline) = (request, Vec::new(), deadline());
+    loop {
+        let mut page = match list_everywhere(&cluster, &request).await {
+            Ok(page) => page,
+            Err(error) if Instant::now() + RETRY_DELAY >= deadline => return Err(error),
+            Err(_) => {
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
+        };
+        let is_last = page.len() < limits::LIST_TRANSACTIONS_MAX;
+        request.after = page.last().map(|it| it.transactional_id.clone()).unwrap_or_default();
+        page.retain(|it| session.may_describe(Resource::TransactionalId(&it.transactional_id)));
+        transactions.append(&mut page);
+        // A page ends with an id that the caller may describe, so that `next` reveals no other.
+        if is_last || !transactions.is_empty() {
+            let last = transactions.last().filter(|_| !is_last);
+            let next = last.map(|it| it.transactional_id.clone()).unwrap_or_default();
+            return Ok(ListTransactionsResponse { transactions, next, led: Vec::new() });
+        }
+    }
+}
+
+/// Whether the cluster can have a transactional id at all.
+async fn may_have_transactions(cluster: &Cluster) -> Result<bool, Error> {
+    let may_have = || {
+        let machine = cluster.machine();
+        machine.feature_level() >= FeatureLevel::TRANSACTIONS
+            && coordinator_ids(&machine).next().is_some()
+    };
+    if !may_have() {
+        cluster.refresh().await?;
+    }
+    Ok(may_have())
+}
+
+/// Merges the pages of all coordinators' leaders. Fails unless they cover every coordinator.
+async fn list_everywhere(
+    cluster: &Arc<Cluster>,
+    request: &ListTransactionsRequest,
+) -> Result<Vec<TransactionListing>, Error> {
+    let unavailable = |reason: String| {
+        Error::new(
+            ErrorCode::CoordinatorNotAvailable,
+            format!("cannot list transactions: {reason}"),
+        )
+    };
+    let coordinators: Vec<_> = coordinator_ids(&cluster.machine()).collect();
+    let leaders = coordinators.iter().filter_map(|id| Some(cluster.leader_of(*id)?.0.broker));
+    let pages = leaders.collect::<BTreeSet<_>>().into_iter().map(|leader| async move {
+        if leader == cluster.me.broker {
+            return Ok(list_local(cluster, request).await);
+        }
+        let page = cluster.forward(leader, request, LIST_TIMEOUT).await;
+        page.map_err(|err| unavailable(format!("broker {leader}: {err}")))
+    });
+    let pages = try_join_all(pages).await?;
+    let mut numbers = coordinators.iter().map(|id| id.partition.0);
+    match numbers.find(|number| pages.iter().all(|page| !page.led.contains(number))) {
+        Some(number) => Err(unavailable(format!("coordinator {number} has no leader"))),
+        None => Ok(first_page(pages.into_iter().flat_map(|page| page.transactions).collect())),
+    }
+}
+
+/// Lists the ids of the coordinators whose quorums confirm that this broker leads them.
+async fn list_local(
+    cluster: &Arc<Cluster>,
+    request: &ListTransactionsRequest,
+) -> ListTransactionsResponse {
+    let confirm = |led: LocalCoordinator| async move {
+        let confirmed = timeout(limits::LINEARIZE_TIMEOUT, led.coordinator.linearize()).await;
+        matches!(confirmed, Ok(Ok(()))).then_some(led.coordinator)
+    };
+    let mut response = ListTransactionsResponse::default();
+    let confirmed = join_all(cluster.led_coordinators().into_iter().map(confirm)).await;
+    for coordinator in confirmed.into_iter().flatten() {
+        response.led.push(coordinator.id().partition.0);
+        coordinator.transactions(|table: &Table| {
+            let is_wanted =
+                |(_, it): &(_, &Transaction)| !request.unfinished_only || it.started().is_some();
+            let page =
+                table.after(&request.after).filter(is_wanted).take(limits::LIST_TRANSACTIONS_MAX);
+            response.transactions.extend(page.map(|(id, it)| listing(id, it)));
+        });
+        response.transactions = first_page(response.transactions);
+    }
+    response
+}
+
+fn first_page(mut listings: Vec<TransactionListing>) -> Vec<TransactionListing> {
+    listings.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    listings.dedup_by(|a, b| a.transactional_id == b.transactional_id);
+    listings.truncate(limits::LIST_TRANSACTIONS_MAX);
+    listings
+}
+
+pub(super) fn listing(id: &TransactionalId, transaction: &Transaction) -> TransactionListing {
+    let state = match transaction.phase() {
+        Phase::Empty => TransactionState::Empty,
+        Phase::Ongoing => TransactionState::Ongoing,
+        Phase::Prepare(marker) if marker.result.is_commit() => TransactionState::PrepareCommit,
+        Phase::Prepare(_) => TransactionState::PrepareAbort,
+        Phase::Complete(result) if result.is_commit() => TransactionState::CompleteCommit,
+        Phase::Complete(_) => TransactionState::CompleteAbort,
+        _ => TransactionState::Unspecified,
+    };
+    TransactionListing {
+        transactional_id: id.to_string(),
+        producer: Some(transaction.producer().into()),
+        state: state.into(),
+        timeout_ms: transaction.timeout().as_millis() as u32,
+        start_time_ms: transaction.started().map(|time| time.0),
+    }
+}
+
+pub(super) fn not_found(id: &TransactionalId) -> Error {
+    Error::new(ErrorCode::TransactionalIdNotFound, format!("transactional id {id} does not exist"))
+}
