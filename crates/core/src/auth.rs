@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tidelog_types::acl::AclOperation;
 
-use crate::network::Endpoint;
+use crate::endpoint::Endpoint;
 
 /// Decides whether a caller may do something. It is asked for every batch, so it must be fast.
 pub trait Authorizer: Send + Sync + fmt::Debug + 'static {

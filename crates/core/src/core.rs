@@ -12,20 +12,22 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::activity::Activity;
+use crate::audit_writer;
 use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
 use crate::cluster::Cluster;
+use crate::cluster::Phase;
 use crate::config::{AuthorizationMode, Config, KafkaConfig, Settings};
 use crate::counters::Counters;
 use crate::environment::Environment;
+use crate::gate::Gates;
 use crate::groups::coordinator::{Lags, Sessions};
 use crate::identity::Identity;
 use crate::index::{self, Index};
-use crate::keys::Gates;
 use crate::limits::budget::Budget;
 use crate::queues::QueueRuntime;
 use crate::schemas::ParsedSchemas;
-use crate::security::{Security, audit};
+use crate::security::Security;
 use crate::transactions::coordinator::Completions;
 use crate::{GaugeGuard, KafkaCounters, Tls, limits, metrics};
 
@@ -56,7 +58,7 @@ pub struct Core {
     pub(crate) queues: QueueRuntime,
     /// The index of records by key and id.
     pub(crate) index: Index,
-    /// The tasks that decide conditional appends.
+    /// The tasks that decide conditional and deduplicated appends.
     pub(crate) gates: Gates,
     /// The schemas that were parsed recently.
     pub(crate) schemas: Arc<ParsedSchemas>,
@@ -87,15 +89,6 @@ pub struct Core {
     pub(crate) stopping: watch::Sender<bool>,
     /// True once connections that are still open should be closed.
     closing: watch::Sender<bool>,
-}
-
-/// Whether the broker has found its cluster.
-#[derive(Clone, Debug)]
-pub(crate) enum Phase {
-    /// The broker has no cluster yet. The text says what it is waiting for.
-    Waiting(Arc<str>),
-    /// The broker is part of a cluster.
-    Running(Arc<Cluster>),
 }
 
 impl Core {
@@ -287,7 +280,7 @@ impl Core {
         Box::pin(async move {
             if let Some(cluster) = cluster {
                 let began = Instant::now();
-                audit::flush(&core, timeout / 4).await;
+                audit_writer::flush(&core, timeout / 4).await;
                 cluster.node.shutdown(timeout.saturating_sub(began.elapsed())).await;
             }
         })

@@ -117,7 +117,7 @@ pub(crate) struct Counters {
     pub(crate) fetch_records: Counter,
     /// Bytes of batches sent to consumers.
     pub(crate) fetch_bytes: Counter,
-    /// How long reads for consumers took.
+    /// How long reads of a partition's log took.
     pub(crate) fetch_read_times: Histogram,
     /// Fetches that failed.
     pub(crate) fetch_errors: ByCode,

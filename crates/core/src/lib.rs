@@ -58,6 +58,7 @@
 
 pub mod activity;
 pub mod admin;
+mod audit_writer;
 pub mod auth;
 mod bootstrap;
 mod calls;
@@ -70,11 +71,13 @@ mod core;
 mod counters;
 #[cfg(test)]
 mod docs_test;
+mod endpoint;
 mod environment;
 #[cfg(tidelog_faults)]
 pub mod faults;
 mod fetch;
 mod formats;
+mod gate;
 mod groups;
 mod identity;
 mod index;
@@ -100,10 +103,10 @@ mod topics;
 mod transactions;
 
 pub use bootstrap::DataDir;
-pub use bootstrap::formation::FormationError;
 pub use cluster::log_names::WithTopicNames;
 pub use config::{Config, Settings};
 pub use counters::GaugeGuard;
+pub use endpoint::{Endpoint, ListenerName};
 pub use environment::{Environment, LogFilter, software};
 pub use fetch::lookup::{Found, Lookup};
 pub use fetch::reader::{Fetched, READ_BYTES_MIN, Reader, Start};
@@ -114,12 +117,14 @@ pub use limits::budget::{Budget, Reservation};
 pub use maps::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
 pub use metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
 pub use metrics::kafka::KafkaCounters;
-pub use network::{BoundNetwork, Endpoint, Listener, ListenerName, Network, TcpNetwork};
-pub use produce::{Ack, Appender, InTransaction};
+pub use network::{BoundNetwork, Listener, Network, TcpNetwork};
+pub use partition::Ack;
+pub use produce::{Appender, InTransaction};
 pub use request::{PartitionRef, exhausted, invalid, isolation, size, time};
 pub use security::calls::PasswordChange;
 pub use security::{Authenticator, ScramExchange, Transport};
 pub use session::Session;
+pub use startup_error::FormationError;
 pub use startup_error::{RunError, StartError};
 pub use tidelog_proto::v1::Error;
 pub use tidelog_raft::BoxedIo;

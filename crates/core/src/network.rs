@@ -1,4 +1,4 @@
-//! The broker's listeners, and the network that binds them.
+//! The network that binds the broker's listeners.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -11,90 +11,7 @@ use tidelog_types::sync::MutexExt;
 use tokio::net::TcpListener;
 
 use crate::config::HostPort;
-
-/// One of the listeners that every broker has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ListenerName {
-    /// gRPC for clients.
-    Client,
-    /// gRPC between brokers.
-    Internal,
-    /// HTTP for monitoring.
-    Http,
-}
-
-impl ListenerName {
-    /// The name, as in the configuration and in the broker registry.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Client => "client",
-            Self::Internal => "internal",
-            Self::Http => "http",
-        }
-    }
-}
-
-impl fmt::Display for ListenerName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-/// Any listener of a broker, including those that are off by default.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Endpoint {
-    /// gRPC for clients.
-    Client,
-    /// gRPC between brokers.
-    Internal,
-    /// HTTP for monitoring.
-    Http,
-    /// Kafka's protocol.
-    Kafka,
-    /// AMQP 0-9-1.
-    Amqp,
-    /// The JSON protocol of Amazon SQS.
-    Sqs,
-    /// HTTP for the web console and its JSON API.
-    Console,
-    /// The REST API of the schema registry.
-    Registry,
-}
-
-impl Endpoint {
-    /// The name, as in the configuration and in the broker registry.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Client => ListenerName::Client.as_str(),
-            Self::Internal => ListenerName::Internal.as_str(),
-            Self::Http => ListenerName::Http.as_str(),
-            Self::Kafka => "kafka",
-            Self::Amqp => "amqp",
-            Self::Sqs => "sqs",
-            Self::Console => "console",
-            Self::Registry => "registry",
-        }
-    }
-}
-
-impl From<ListenerName> for Endpoint {
-    fn from(name: ListenerName) -> Self {
-        match name {
-            ListenerName::Client => Self::Client,
-            ListenerName::Internal => Self::Internal,
-            ListenerName::Http => Self::Http,
-        }
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
+use crate::endpoint::{Endpoint, ListenerName};
 
 /// Creates listeners.
 pub trait Network: Send + Sync + fmt::Debug + 'static {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tidelog_state::metadata::Machine;
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{BrokerId, ErrorCode, RaftGroupId};
+use tidelog_types::{GroupName, InvalidGroupText};
 use tokio::time::Instant;
 
 use crate::{Error, limits};
@@ -100,4 +101,10 @@ pub(crate) fn view_failed(err: std::io::Error) -> Error {
         ErrorCode::StorageError,
         format!("cannot read this broker's copy of the cluster metadata: {err}"),
     )
+}
+
+/// Validates the group id of a request.
+pub(crate) fn group_name(id: &str) -> Result<GroupName, Error> {
+    let rejected = |err: InvalidGroupText| Error::new(ErrorCode::InvalidGroupId, err.to_string());
+    GroupName::new(id).map_err(rejected)
 }

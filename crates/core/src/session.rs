@@ -5,12 +5,16 @@ use std::sync::Arc;
 
 use tidelog_state::metadata::AclTable;
 use tidelog_state::queue::Delegator;
+use tidelog_types::RaftGroupId;
 use tidelog_types::{AUDIT_TOPIC, ErrorCode};
+use tokio::time::Instant;
 use tracing::debug;
 
 use crate::auth::{Caller, Operation, Principal, Resource};
+use crate::cluster::Cluster;
+use crate::cluster::route::{LeaderCall, Policy};
 use crate::config::AuthorizationMode;
-use crate::network::Endpoint;
+use crate::endpoint::Endpoint;
 use crate::security::Transport;
 use crate::security::audit::{Event, EventKind};
 use crate::security::login::{Login, Proof};
@@ -291,6 +295,17 @@ impl Session {
     /// Whether a call may be forwarded. A call from another broker is never forwarded again.
     pub(crate) fn may_forward(&self) -> bool {
         self.origin != Origin::Peer
+    }
+
+    /// A call of this caller to the leader of `group`.
+    pub(crate) fn leader_call<'a>(
+        &self,
+        cluster: &'a Cluster,
+        group: RaftGroupId,
+        policy: Policy<'a>,
+        deadline: Instant,
+    ) -> LeaderCall<'a> {
+        LeaderCall::new(cluster, group, policy, deadline).forwarding(self.may_forward())
     }
 
     pub(crate) fn is_broker(&self) -> bool {

@@ -5,10 +5,9 @@ use std::path::PathBuf;
 
 use tidelog_log::disk::LockError;
 
-use crate::bootstrap::formation::FormationError;
 use crate::config::{ConfigError, HostPort};
+use crate::endpoint::{Endpoint, ListenerName};
 use crate::identity::IdentityError;
-use crate::network::{Endpoint, ListenerName};
 
 /// Why a broker failed to start. Each message is one line that says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -86,4 +85,15 @@ pub enum RunError {
     /// One of the broker's tasks panicked. This is a bug.
     #[error("a task of the broker panicked: {0}")]
     Panicked(String),
+}
+
+/// Why a broker cannot form or join a cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum FormationError {
+    /// The other brokers' responses show that this broker does not belong to their cluster.
+    #[error("{0}")]
+    Refused(String),
+    /// The identity cannot be written.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
 }

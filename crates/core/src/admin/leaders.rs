@@ -11,15 +11,16 @@ use tidelog_proto::v1::{
 };
 use tidelog_state::metadata::Machine;
 use tidelog_types::{BrokerId, ErrorCode, RaftGroupId, Timestamp};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::{Admin, Response};
 use crate::Error;
 use crate::auth::{Operation, Resource};
-use crate::calls::run_audited;
 use crate::cluster::Cluster;
-use crate::network::Endpoint;
+use crate::cluster::route::{Attempt, LeaderCall, Policy, Repeat};
+use crate::endpoint::Endpoint;
 use crate::operations::partitions::describe_metadata_raft;
+use crate::security::audit::requests::run_audited;
 
 /// The timeout of one attempt, so that a frozen leader cannot use up the whole deadline.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,8 +28,13 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a call waits for a Raft group to have a leader that serves it.
 const RETRY_FOR: Duration = Duration::from_secs(3);
 
-/// The delay before looking up the leader again.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// An attempt gets its time from [`Admin::leader_call`].
+const TO_LEADER: Policy<'static> = Policy {
+    repeat: Repeat::Idempotent,
+    attempt_timeout: Some(Duration::ZERO),
+    is_transient: &is_between_leaders,
+    no_response: ErrorCode::LeaderNotAvailable,
+};
 
 /// The metadata Raft group, as its leader sees it.
 #[derive(Clone, Debug)]
@@ -58,7 +64,8 @@ impl Admin {
             let group = cluster.find(topic, partition, "")?;
             let item =
                 TransferLeaderItem { topic: topic.to_owned(), partition, to_broker_id: Some(to.0) };
-            let term = self.retry(|| self.transfer_once(&cluster, group, item.clone())).await?;
+            let transfer = |attempt| self.transfer_once(&cluster, group, attempt, item.clone());
+            let term = self.leader_call(&cluster, group).run(transfer).await?;
             // Wait until the new leader has reported itself to the controller, so that the response
             // to the client's next metadata request names it.
             let is_reported = |machine: &Machine| {
@@ -78,20 +85,19 @@ impl Admin {
         &self,
         cluster: &Cluster,
         group: RaftGroupId,
+        attempt: Attempt<'_>,
         item: TransferLeaderItem,
     ) -> Result<i32, Error> {
-        let (leader, _) = cluster.leader_of(group).ok_or_else(|| cluster.not_leader(group))?;
+        cluster.leader_of(group).ok_or_else(|| cluster.not_leader(group))?;
         let to = item.to_broker_id;
         let timeout_ms = self.remaining_ms()?.min(ATTEMPT_TIMEOUT.as_millis() as u32);
         let request = TransferLeaderRequest { items: vec![item], timeout_ms };
-        let mut response = if leader == cluster.me {
-            self.session.transfer_leader(request).await?
-        } else {
-            let forward = async |request| {
-                let forwarded = cluster.forward(leader.broker, &request, ATTEMPT_TIMEOUT).await;
-                forwarded.map_err(|err| err.or_else(no_leader))
-            };
-            run_audited(&self.session, request, forward).await?
+        let mut response = match attempt.remote {
+            None => self.session.transfer_leader(request).await?,
+            Some(leader) => {
+                let forward = async |request| leader.send(&request).await;
+                run_audited(&self.session, request, forward).await?
+            }
         };
         match response.results.pop().and_then(|result| result.result) {
             Some(Transferred::Leader(new)) if Some(new.broker_id) == to => Ok(new.leader_epoch),
@@ -109,7 +115,8 @@ impl Admin {
         Box::pin(async move {
             self.session.authorize(Operation::Describe, Resource::Cluster)?;
             let cluster = self.session.core.cluster()?;
-            let raft = self.retry(|| describe_at_controller(&cluster)).await?;
+            let call = self.leader_call(&cluster, RaftGroupId::METADATA);
+            let raft = call.run(|attempt| describe_at_controller(&cluster, attempt)).await?;
             let machine = cluster.machine();
             let addresses = machine.brokers().filter_map(|broker| {
                 let address = broker.address(Endpoint::Internal.as_str())?;
@@ -120,34 +127,25 @@ impl Admin {
         })
     }
 
-    /// Runs `attempt`, and retries while the failure is caused by a change of Raft leader. Gives up
-    /// after `RETRY_FOR` or at the request's deadline.
-    async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        let until = self.deadline.min(Instant::now() + RETRY_FOR);
-        loop {
-            match attempt().await {
-                Err(error) if is_between_leaders(&error) && Instant::now() < until => {
-                    sleep(RETRY_DELAY).await;
-                }
-                done => return done,
-            }
-        }
+    /// A call that is retried for `RETRY_FOR`. The leader holds a transfer until the election ends.
+    fn leader_call<'a>(&self, cluster: &'a Cluster, group: RaftGroupId) -> LeaderCall<'a> {
+        let deadline = self.deadline.min(Instant::now() + RETRY_FOR);
+        LeaderCall::new(cluster, group, TO_LEADER, deadline).held_for(ATTEMPT_TIMEOUT)
     }
 }
 
-async fn describe_at_controller(cluster: &Cluster) -> Result<PartitionRaft, Error> {
+async fn describe_at_controller(
+    cluster: &Cluster,
+    attempt: Attempt<'_>,
+) -> Result<PartitionRaft, Error> {
     let not_elected = || no_leader("the metadata Raft group has no leader".to_owned());
-    let controller = cluster.controller().ok_or_else(not_elected)?;
-    if controller == cluster.me {
-        return Some(describe_metadata_raft(cluster)).filter(|it| it.leads).ok_or_else(not_elected);
-    }
+    let Some(controller) = attempt.remote else {
+        let raft = describe_metadata_raft(cluster);
+        return raft.leads.then_some(raft).ok_or_else(not_elected);
+    };
     // Between brokers, an empty topic name stands for the metadata Raft group.
     let request = DescribePartitionRaftRequest { partitions: vec![TopicPartition::default()] };
-    let forwarded = cluster.forward(controller.broker, &request, ATTEMPT_TIMEOUT).await;
-    let mut response = forwarded.map_err(|err| err.or_else(no_leader))?;
+    let mut response = controller.send(&request).await?;
     match response.results.pop().and_then(|result| result.result) {
         Some(Described::Raft(raft)) if raft.leads => Ok(raft),
         Some(Described::Error(error)) => Err(error),

@@ -27,8 +27,8 @@ use tokio::time::Instant;
 pub use self::leaders::QuorumInfo;
 pub use self::topics::{ConfigChanges, Placement, TopicInfo};
 pub use self::view::{AdminView, BrokerInfo, PartitionInfo};
-use crate::calls::Class;
 use crate::cluster::{Cluster, rejected, unknown_topic};
+use crate::security::call_limits::Class;
 use crate::{Error, GaugeGuard, Session, limits};
 
 /// The shortest timeout of an admin request. Even the fastest metadata change needs a round trip to

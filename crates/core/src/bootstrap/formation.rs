@@ -37,6 +37,7 @@ use super::join;
 use crate::config::{Config, InitialBroker};
 use crate::environment::Environment;
 use crate::identity::{self, Identity, IdentityError};
+use crate::startup_error::FormationError;
 
 /// The interval between rounds of handshakes.
 const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(200);
@@ -47,17 +48,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The incarnation that initial brokers begin with. A broker's incarnation increases each time it
 /// rejoins with an empty data directory.
 const FIRST: Incarnation = Incarnation(1);
-
-/// Why a broker cannot form or join a cluster.
-#[derive(Debug, thiserror::Error)]
-pub enum FormationError {
-    /// The other brokers' responses show that this broker does not belong to their cluster.
-    #[error("{0}")]
-    Refused(String),
-    /// The identity cannot be written.
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-}
 
 /// The result of bootstrap: this broker's persisted identity.
 #[derive(Debug)]

@@ -16,13 +16,14 @@ use futures_util::future::BoxFuture;
 use tidelog_log::disk::{DataLock, LockError};
 use tidelog_types::BrokerId;
 
-use self::formation::{Bootstrapped, FormationError, bootstrap};
+use self::formation::{Bootstrapped, bootstrap};
 use self::handshake::Handshake;
 use crate::auth::Authorizer;
 use crate::config::{Config, Settings};
 use crate::environment::{Environment, create_dir_all};
+use crate::identity;
 use crate::identity::{Identity, IdentityError};
-use crate::startup_error::StartError;
+use crate::startup_error::{FormationError, StartError};
 use crate::{Core, Tls};
 
 /// An open data directory. It stays locked until this is dropped.

@@ -15,9 +15,9 @@ use super::formation;
 use super::handshake::Handshake;
 use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
+use crate::endpoint::Endpoint;
 use crate::environment::Environment;
 use crate::identity::Identity;
-use crate::network::Endpoint;
 
 /// The delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -22,16 +22,16 @@ use super::registry::{self, Advertised};
 use super::{handshake, join};
 use crate::cluster::connections::Peers;
 use crate::cluster::view::View;
-use crate::cluster::{Cluster, connectivity};
+use crate::cluster::{Cluster, Phase, connectivity};
 use crate::config::{Config, HostPort};
 use crate::controller::{drainer, voters};
-use crate::core::{Core, Phase};
+use crate::core::Core;
+use crate::endpoint::Endpoint;
 use crate::identity::Identity;
-use crate::network::Endpoint;
 use crate::replicas::{journal, leaders, reassignment, reconcile, repair};
-use crate::security::{self, audit};
+use crate::security::{self};
 use crate::startup_error::RunError;
-use crate::{groups, queues, transactions};
+use crate::{audit_writer, groups, queues, transactions};
 
 /// The subdirectory of the data directory that holds the read-optimized copy of the metadata (see
 /// `cluster::view`).
@@ -94,7 +94,7 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     let node = cluster.node.clone();
     tasks.spawn(async move { Err(node.panicked().await) }.boxed());
     tasks.spawn(never_fails(security::follow(Arc::clone(&core), Arc::clone(&cluster))));
-    tasks.spawn(never_fails(audit::write(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(audit_writer::write(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(reconcile::follow(Arc::clone(&cluster), core.config().clone())));
     tasks.spawn(never_fails(repair::quarantine_corrupt(Arc::clone(&cluster))));
     tasks.spawn(never_fails(leaders::report(Arc::clone(&core), Arc::clone(&cluster))));
@@ -191,8 +191,7 @@ async fn open_cluster(
     let dir = config.data_dir.join(VIEW_DIR);
     let view = View::open(env.clone(), dir, metadata.view()).await.map_err(|err| failed(&err))?;
     let peers = Peers::new(Arc::clone(&env.node.connector));
-    let software = env.software.clone();
-    let cluster = Cluster::new(config, software, identity, node, metadata, view, peers);
+    let cluster = Cluster::new(core, identity, node, metadata, view, peers);
     cluster.node.set_configs(Arc::new(reconcile::LatestConfigs(Arc::downgrade(&cluster))));
     Ok(cluster)
 }

@@ -1,6 +1,7 @@
 //! Calls that only a partition's leader serves, for clients that cannot be redirected there.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -9,19 +10,20 @@ use tidelog_proto::v1::trim_partitions_result::Result as Trimmed;
 use tidelog_proto::v1::{
     ListOffsetsRequest, ListOffsetsResponse, TrimPartitionsRequest, TrimPartitionsResponse,
 };
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, ErrorCode};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::{Class, run_audited};
 use crate::cluster::forward::Rpc;
+use crate::cluster::route::Failure;
 use crate::fetch::offsets;
+use crate::security::audit::requests::run_audited;
+use crate::security::call_limits::Class;
 use crate::{Error, Session, limits};
 
 /// How long failed items are retried. It covers a failover, but an offline partition delays the caller
 /// by this much.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
-const RETRY_DELAY: Duration = Duration::from_millis(100);
-
 /// A request with one result per item. Each item is safe to repeat.
 trait Batch: Rpc<Response: Send> + Sized + Sync {
     /// How long a leader may take to respond.
@@ -107,19 +109,37 @@ async fn with_retries<B: Batch + Clone>(
     request: B,
 ) -> Result<B::Response, Error> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
-    let mut response = attempt(session, request.clone()).await?;
-    loop {
-        let errors = B::errors(&response).into_iter().enumerate();
-        let failed = Vec::from_iter(
-            errors.filter(|(_, it)| it.is_some_and(|it| it.retriable)).map(|it| it.0),
-        );
-        if failed.is_empty() || Instant::now() >= deadline {
-            return Ok(response);
-        }
-        sleep(RETRY_DELAY).await;
-        let again = attempt(session, request.select(&failed)).await?;
-        B::update(&mut response, &failed, again);
-    }
+    let latest = Mutex::new(None);
+    let next = |_: Option<&Error>| async {
+        let previous = latest.locked().take();
+        let response = match previous {
+            None => attempt(session, request.clone()).await,
+            Some(previous) => repeat_failed(session, &request, previous).await,
+        };
+        let response = response.map_err(Failure::Final)?;
+        let error =
+            B::errors(&response).into_iter().flatten().find(|error| error.retriable).cloned();
+        *latest.locked() = Some(response);
+        error.map_or(Ok(()), |error| Err(Failure::Transient(error)))
+    };
+    let result = session.core.cluster()?.retry(deadline, next).await;
+    // The items that still fail keep their own errors.
+    let response = latest.locked().take();
+    response.ok_or_else(|| result.expect_err("a successful attempt leaves its response"))
+}
+
+/// Asks again for the items of `response` that have a retriable error.
+async fn repeat_failed<B: Batch + Clone>(
+    session: &Session,
+    request: &B,
+    mut response: B::Response,
+) -> Result<B::Response, Error> {
+    let errors = B::errors(&response).into_iter().enumerate();
+    let failed = errors.filter(|(_, error)| error.is_some_and(|error| error.retriable));
+    let failed = Vec::from_iter(failed.map(|(index, _)| index));
+    let again = attempt(session, request.select(&failed)).await?;
+    B::update(&mut response, &failed, again);
+    Ok(response)
 }
 
 /// The local call names an item's leader only after it has authorized the item. If that leader does

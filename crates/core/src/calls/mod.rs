@@ -1,4 +1,4 @@
-//! The request-response calls of a [`Session`], and the limits on how many run at once.
+//! The request-response calls of a [`Session`], each with the class that limits it.
 //!
 //! The requests and responses are the plain structs of `tidelog-proto`, where each field is
 //! documented. A broker forwards them to another broker as they are.
@@ -12,9 +12,10 @@ use crate::fetch::offsets;
 use crate::fetch::records;
 use crate::queues::calls::{backup, native as queues};
 use crate::schemas::native as schemas;
-use crate::security::audit::requests::Audited;
+use crate::security::audit::requests::run_audited;
+use crate::security::call_limits::Class;
 use crate::transactions::{describe, orphans, producer};
-use crate::{Error, GaugeGuard, Session, causes, groups, keys, limits, produce};
+use crate::{Error, Session, causes, groups, keys, produce};
 
 // Defines one `Session` method per call. The methods return boxed futures, so that their code is
 // compiled once in this crate and not again in each protocol front end.
@@ -69,7 +70,7 @@ calls! {
     init_transactions(InitTransactionsRequest) -> InitTransactionsResponse = producer::init, Group;
     /// Adds a consumer group's offsets to a transaction.
     commit_transaction_offsets(CommitTransactionOffsetsRequest) -> CommitTransactionOffsetsResponse
-        = producer::commit_offsets, Group;
+        = groups::commit_in_transaction, Group;
     /// Commits or aborts the caller's transaction.
     end_transaction(EndTransactionRequest) -> EndTransactionResponse = producer::end, Group;
     /// Describes a transactional id.
@@ -260,39 +261,6 @@ async fn run<R, T, F: Future<Output = Result<T, Error>>>(
     handle(request).await
 }
 
-/// Handles an administrative request, and audits its changes.
-pub(crate) async fn run_audited<R: Audited, F: Future<Output = Result<R::Response, Error>>>(
-    session: &Session,
-    request: R,
-    handle: impl FnOnce(R) -> F,
-) -> Result<R::Response, Error> {
-    let pending = session.begin_changes(request.changes());
-    let result = handle(request).await;
-    pending.finish(|index| result.as_ref().map_or_else(Some, |response| R::error(response, index)));
-    result
-}
-
-/// A class of calls that share a concurrency limit.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Class {
-    Admin,
-    /// Calls that verify the checksums of a replica. Such a call can take days, so it does not
-    /// count against the limit of admin calls.
-    Scrub,
-    Group,
-    Subscription,
-    /// Calls that convert between records and batches, and so may decompress a batch.
-    Records,
-    Reader,
-    Keys,
-    /// The `Keys` calls that wait for a consumer group, which may have stopped.
-    GroupWait,
-    /// Calls that search topics for related events.
-    Trace,
-    /// Calls that parse a schema or change the registry.
-    Schema,
-}
-
 impl Session {
     /// Reads records through any broker. Also returns the response's memory reservation, which the
     /// caller must keep until the response is sent.
@@ -302,40 +270,5 @@ impl Session {
         request: v1::FetchRecordsRequest,
     ) -> Response<'_, records::Fetched> {
         async move { records::fetch(self, &request, "").await }.boxed()
-    }
-
-    /// Counts a call as running, or rejects it if its class is at its limit.
-    pub(crate) fn admit(&self, class: Class) -> Result<GaugeGuard, Error> {
-        let (counters, streams_max) =
-            (&self.core.counters, self.core.config.limits.fetch_streams as usize);
-        let (gauge, max, what) = match class {
-            Class::Admin => (&counters.admin_calls, limits::ADMIN_CALLS_MAX, "admin calls"),
-            Class::Scrub => (&counters.scrub_calls, limits::SCRUB_CALLS_MAX, "scrubs"),
-            Class::Group => {
-                (&counters.group_calls, limits::GROUP_CALLS_MAX, "consumer group calls")
-            }
-            Class::Subscription => {
-                (&counters.subscriptions, limits::SUBSCRIPTIONS_MAX, "subscriptions")
-            }
-            Class::Records => (
-                &counters.records_calls,
-                limits::RECORDS_CALLS_MAX,
-                "ProduceRecords and FetchRecords calls",
-            ),
-            Class::Keys => (&counters.key_calls, limits::KEY_CALLS_MAX, "KeyService calls"),
-            Class::GroupWait => (
-                &counters.group_waits,
-                limits::GROUP_WAITS_MAX,
-                "reads that wait for a consumer group",
-            ),
-            Class::Trace => (&counters.trace_calls, limits::TRACE_CALLS_MAX, "TraceEvent calls"),
-            Class::Schema => {
-                (&counters.schema_calls, limits::SCHEMA_CALLS_MAX, "schema registrations")
-            }
-            Class::Reader => {
-                (&counters.fetch_streams, streams_max, "fetch streams (limits.fetch_streams)")
-            }
-        };
-        gauge.admit(max, what)
     }
 }

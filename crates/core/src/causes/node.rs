@@ -4,7 +4,7 @@ use tidelog_proto::v1::{self, Record};
 use tidelog_types::event::{CAUSATION_ID, CAUSE, Envelope, RecordPosition};
 use tidelog_types::{Offset, PartitionId, queue};
 
-use crate::queues::header;
+use crate::partition::headers::header;
 use crate::{Error, invalid};
 
 /// Texts are truncated to this many bytes.

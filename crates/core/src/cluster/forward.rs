@@ -1,4 +1,4 @@
-//! Sends a request to another broker, once. The caller decides whether a retry is safe.
+//! Sends a request to another broker, once. `route` decides whether a retry is safe.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
+use super::Cluster;
 use super::connections::Peers;
-use crate::cluster::Cluster;
+use crate::endpoint::Endpoint;
 use crate::limits::MESSAGE_BYTES_MAX;
-use crate::network::Endpoint;
 
 /// A request that one broker can send to another.
 pub(crate) trait Rpc: Message {

@@ -209,3 +209,8 @@ impl Hosted {
         self.replicas.read_locked().values().cloned().collect()
     }
 }
+
+/// Whether a replica leads, has applied an entry of its own term, and still hears from a quorum.
+pub(crate) fn can_serve(leadership: &Leadership) -> bool {
+    leadership.role == Role::Leader && leadership.ready
+}

@@ -1,5 +1,14 @@
-//! This broker's handle on the cluster: looks up brokers and partition leaders, and proposes
-//! metadata changes to the controller (the leader of the metadata Raft group).
+//! This broker's handle on the cluster.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | this one | looks up brokers, partitions and leaders |
+//! | `propose` | sends metadata changes to the controller, and catches up with it |
+//! | `view` | the copy of the metadata that describe and list calls read |
+//! | `hosted` | the replicas on this broker |
+//! | `route` | calls the leader of a Raft group, and retries |
+//! | `forward`, `connections` | send one request to another broker |
+//! | `connectivity`, `down_brokers` | track the brokers that are down |
 
 pub(crate) mod connections;
 pub(crate) mod connectivity;
@@ -8,7 +17,7 @@ pub(crate) mod forward;
 pub(crate) mod hosted;
 pub(crate) mod log_names;
 pub(crate) mod producer_ids;
-mod propose;
+pub(crate) mod propose;
 pub(crate) mod route;
 pub(crate) mod view;
 
@@ -18,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tidelog_proto::v1::{Error, LeaderHint};
-use tidelog_raft::{Leadership, Metadata, Node, PeerStatus, Role};
+use tidelog_raft::{Leadership, Metadata, Node, PeerStatus};
 use tidelog_state::metadata::{Broker, Machine, Software};
 use tidelog_types::{BrokerId, ErrorCode, NodeId, PartitionId, RaftGroupId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
@@ -26,16 +35,26 @@ use tokio::time::Instant;
 
 use self::connections::Peers;
 use self::down_brokers::DownBrokers;
+use self::hosted::can_serve;
 use self::hosted::{Hosted, Replica, ReplicaState};
 use self::producer_ids::ProducerIds;
 pub(crate) use self::propose::{rejected, unexpected};
 use self::view::View;
-use crate::config::Config;
+use crate::Core;
+use crate::endpoint::Endpoint;
 use crate::identity::Identity;
-use crate::network::Endpoint;
 
 /// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether the broker has found its cluster.
+#[derive(Clone, Debug)]
+pub(crate) enum Phase {
+    /// The broker has no cluster yet. The text says what it is waiting for.
+    Waiting(Arc<str>),
+    /// The broker is part of a cluster.
+    Running(Arc<Cluster>),
+}
 
 /// The cluster as this broker sees it.
 #[derive(Debug)]
@@ -55,6 +74,8 @@ pub(crate) struct Cluster {
     /// When this broker noticed that each unreachable broker was down.
     down_since: watch::Sender<BTreeMap<BrokerId, Instant>>,
     machine: watch::Receiver<Arc<Machine>>,
+    /// True once this broker is stopping.
+    stopping: watch::Receiver<bool>,
     /// When this broker began its last successful attempt to catch up with the controller's
     /// metadata.
     caught_up: Mutex<Option<Instant>>,
@@ -68,15 +89,14 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(
-        config: &Config,
-        software: Software,
+        core: &Core,
         identity: &Identity,
         node: Node,
         metadata: Metadata,
         view: View,
         peers: Peers,
     ) -> Arc<Self> {
-        let initial = config.initial_brokers.iter();
+        let initial = core.config.initial_brokers.iter();
         Arc::new(Self {
             me: identity.node(),
             id: identity.cluster_id.clone(),
@@ -92,7 +112,8 @@ impl Cluster {
             producer_ids: ProducerIds::default(),
             caught_up: Mutex::default(),
             has_caught_up: AtomicBool::new(false),
-            software,
+            software: core.env.software.clone(),
+            stopping: core.stopping.subscribe(),
             initial: initial.map(|one| (one.id, one.address.to_string())).collect(),
         })
     }
@@ -271,8 +292,11 @@ impl Cluster {
         Error::new(ErrorCode::NotLeader, message).with_leader(hint)
     }
 
-    /// Returns the local replica of a partition if it is the leader and ready to serve.
-    pub(crate) fn serving(&self, group: RaftGroupId) -> Result<(Arc<Replica>, Leadership), Error> {
+    /// Returns the local replica of a Raft group if it is the leader and ready to serve.
+    pub(crate) fn led_replica(
+        &self,
+        group: RaftGroupId,
+    ) -> Result<(Arc<Replica>, Leadership), Error> {
         let replica = self.hosted.find(group).ok_or_else(|| self.not_leader(group))?;
         if let ReplicaState::Quarantined(reason) = &replica.state {
             // The local replica is offline for repair. If another replica has become leader,
@@ -284,7 +308,7 @@ impl Cluster {
             return Err(Error::new(ErrorCode::ReplicaQuarantined, reason.clone()));
         }
         match replica.leadership() {
-            Some(now) if now.role == Role::Leader && now.ready => Ok((replica, now)),
+            Some(now) if can_serve(&now) => Ok((replica, now)),
             _ => Err(self.not_serving(&replica)),
         }
     }

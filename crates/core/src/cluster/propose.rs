@@ -4,21 +4,30 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use tidelog_proto::v1::{CommandRequest, CommandResponse, Error};
 use tidelog_raft::Progress;
+use tidelog_raft::{CommandError, Metadata};
+use tidelog_state::metadata::encode_reply;
 use tidelog_state::metadata::{Command, Outcome, Rejection, decode_reply};
+use tidelog_types::RaftGroupId;
 use tidelog_types::{ErrorCode, LogIndex};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
+use super::route::{LeaderCall, Policy, Repeat};
 use super::{CATCH_UP_TIMEOUT, Cluster};
-use crate::peer::controller;
 
-/// The delay before a request to the controller is retried.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The delay before a starting broker tries again to catch up.
+const CATCH_UP_DELAY: Duration = Duration::from_millis(50);
 
-/// The timeout of one attempt, so that a frozen controller cannot use up the whole deadline.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Every command may be proposed twice. A rejected one is a response, so every error is transient.
+const TO_CONTROLLER: Policy<'static> = Policy {
+    repeat: Repeat::Idempotent,
+    attempt_timeout: Some(Duration::from_secs(2)),
+    is_transient: &|_| true,
+    no_response: ErrorCode::RequestTimedOut,
+};
 
 impl Cluster {
     /// Proposes a command to the controller and waits until its effect is visible on this broker.
@@ -72,7 +81,7 @@ impl Cluster {
             |deadline| async move { self.reach(self.read_index(deadline).await?, deadline).await };
         while let Err(error) = attempt(Instant::now() + CATCH_UP_TIMEOUT).await {
             debug!(error.message, "the broker has not caught up with the metadata yet");
-            sleep(RETRY_DELAY).await;
+            sleep(CATCH_UP_DELAY).await;
         }
         self.has_caught_up.store(true, Ordering::Release);
     }
@@ -121,40 +130,21 @@ impl Cluster {
         timeout_at(deadline, shown).await.unwrap_or(false).then_some(()).ok_or_else(timed_out)
     }
 
-    pub(crate) async fn ask_controller(
-        &self,
-        request: &CommandRequest,
+    /// Sends a request to the controller. The future is boxed, because nearly every call contains it.
+    pub(crate) fn ask_controller<'a>(
+        &'a self,
+        request: &'a CommandRequest,
         deadline: Instant,
-    ) -> Result<CommandResponse, Error> {
-        loop {
-            let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-            let problem = match timeout_at(until, self.send_to_controller(request)).await {
-                Ok(Ok(response)) => return Ok(response),
-                // The request itself failed: a command that the controller rejects is returned as a
-                // response above. Retrying is safe, because every command may be proposed twice.
-                Ok(Err(problem)) => problem,
-                Err(_) => "timed out".to_owned(),
-            };
-            if Instant::now() + RETRY_DELAY >= deadline {
-                let message = format!("request to the metadata leader failed: {problem}");
-                return Err(Error::new(ErrorCode::RequestTimedOut, message));
-            }
-            sleep(RETRY_DELAY).await;
-        }
-    }
-
-    async fn send_to_controller(
-        &self,
-        request: &CommandRequest,
-    ) -> Result<CommandResponse, String> {
-        let leader = self.controller().ok_or("no leader is elected")?;
-        if leader == self.me {
-            return controller::execute(&self.metadata, request)
-                .await
-                .map_err(|err| err.to_string());
-        }
-        let response = self.forward(leader.broker, request, ATTEMPT_TIMEOUT).await;
-        response.map_err(|err| format!("broker {}: {err}", leader.broker))
+    ) -> BoxFuture<'a, Result<CommandResponse, Error>> {
+        let failed = |problem: String| Error::new(ErrorCode::RequestTimedOut, problem);
+        let call = LeaderCall::new(self, RaftGroupId::METADATA, TO_CONTROLLER, deadline);
+        let response = call.send_or(request, move || async move {
+            self.controller().ok_or_else(|| failed("no leader is elected".to_owned()))?;
+            execute(&self.metadata, request).await.map_err(|err| failed(err.to_string()))
+        });
+        let explain =
+            |error: Error| format!("request to the metadata leader failed: {}", error.message);
+        response.map_err(move |error| failed(explain(error))).boxed()
     }
 }
 
@@ -167,4 +157,29 @@ pub(crate) fn rejected(refusal: Rejection) -> Error {
 pub(crate) fn unexpected(outcome: &Outcome) -> Error {
     let message = format!("unexpected response from the metadata leader: {outcome:?}");
     Error::new(ErrorCode::UnknownServerError, message)
+}
+
+/// Executes a request on the controller.
+pub(crate) async fn execute(
+    metadata: &Metadata,
+    request: &CommandRequest,
+) -> Result<CommandResponse, CommandError> {
+    let reply = if request.command.is_empty() {
+        metadata.linearize().await?;
+        Bytes::new()
+    } else {
+        let command = Command::decode(&request.command).map_err(|_| CommandError::Unknown)?;
+        let permitted = metadata.view().borrow().permits(&command);
+        let proposed = match permitted {
+            Ok(()) => metadata.propose(&command).await,
+            Err(refusal) => Err(refusal.into()),
+        };
+        match proposed {
+            Ok(outcome) => encode_reply(&Ok(outcome)).into(),
+            Err(CommandError::Refused(refusal)) => encode_reply(&Err(refusal)).into(),
+            Err(other) => return Err(other),
+        }
+    };
+    let applied = metadata.view().borrow().applied().map_or(LogIndex::ZERO, |at| at.index);
+    Ok(CommandResponse { reply, applied: applied.0 })
 }

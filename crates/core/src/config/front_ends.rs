@@ -1,7 +1,7 @@
 //! The listeners that are off unless they are configured.
 
 use super::{HostPort, ListenerConfig, ListenerTls, Settings};
-use crate::network::Endpoint;
+use crate::endpoint::Endpoint;
 
 /// A listener that is off by default. Its clients are never told an address, so it advertises none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

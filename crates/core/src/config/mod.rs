@@ -25,7 +25,7 @@ use serde::Serialize;
 use tidelog_raft::BackgroundLimits;
 use tidelog_types::BrokerId;
 
-use crate::network::ListenerName;
+use crate::endpoint::ListenerName;
 
 pub use front_ends::OptionalListener;
 pub use load::ConfigError;

@@ -10,7 +10,7 @@ use tidelog_types::user::ANONYMOUS_USER;
 
 use super::values::{Value, words};
 use super::{HostPort, Settings, TlsMode};
-use crate::network::Endpoint;
+use crate::endpoint::Endpoint;
 
 /// The keys in `security`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -10,7 +10,7 @@ use super::{
     Config, ConfigError, HostPort, ListenerConfig, ListenerTls, OptionalListener, SecurityConfig,
     Span, TlsConfig, check, load,
 };
-use crate::network::Endpoint;
+use crate::endpoint::Endpoint;
 
 /// Every key of `docs/config.md`. It dereferences to [`Config`].
 ///

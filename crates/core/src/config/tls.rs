@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use super::values::{Value, words};
-use crate::network::Endpoint;
+use crate::endpoint::Endpoint;
 
 /// The TLS settings of the gRPC, HTTP and Kafka listeners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

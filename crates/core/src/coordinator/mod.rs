@@ -7,12 +7,15 @@ mod resolve;
 
 pub(crate) use resolve::{check_pattern, compile as compile_pattern, resolve};
 
+use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tidelog_proto::v1::Error;
-use tidelog_raft::{CommandError, Coordinator, Leadership, Role};
+use tidelog_raft::{CommandError, Coordinator, Leadership};
 use tidelog_state::group::{self, KafkaCommand, Outcome};
 use tidelog_state::metadata::{Command, Machine};
+use tidelog_types::BrokerId;
 use tidelog_types::{
     CONSUMER_GROUPS_TOPIC, ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId,
 };
@@ -21,7 +24,10 @@ use tracing::info;
 
 use crate::cluster::Cluster;
 use crate::cluster::hosted::ReplicaState;
+use crate::cluster::hosted::can_serve;
+use crate::cluster::route::{Policy, Repeat};
 use crate::core::Core;
+use crate::{Session, limits};
 use tidelog_types::partitioner::partition_for_key;
 
 /// A coordinator that this broker leads and is ready to serve.
@@ -73,7 +79,7 @@ impl Cluster {
         let leadership = replica.leadership()?;
         let ReplicaState::Coordinator(coordinator) = &replica.state else { return None };
         let coordinator = coordinator.clone();
-        let serves = leadership.role == Role::Leader && leadership.ready;
+        let serves = can_serve(&leadership);
         serves.then(|| LocalCoordinator { cluster: Arc::clone(self), coordinator, leadership })
     }
 
@@ -126,4 +132,40 @@ pub(crate) fn not_coordinator(cluster: &Cluster, group: &GroupName) -> Error {
     let me = cluster.me.broker;
     let message = format!("broker {me} does not lead the coordinator of group {group}");
     Error::new(ErrorCode::NotCoordinator, message)
+}
+
+/// The broker that leads the coordinator. Returns `None` if the leader is unknown or unreachable,
+/// or if this broker is the leader but is not ready to serve yet.
+pub(crate) fn live_leader(cluster: &Arc<Cluster>, coordinator: RaftGroupId) -> Option<BrokerId> {
+    if cluster.led_coordinator(coordinator).is_some() {
+        return Some(cluster.me.broker);
+    }
+    let (leader, _) = cluster.leader_of(coordinator)?;
+    (leader != cluster.me && cluster.live_brokers().contains(&leader.broker))
+        .then_some(leader.broker)
+}
+
+/// How a call reaches a coordinator's leader. All such calls are idempotent, so an election causes a
+/// delay instead of an error. An attempt leaves the coordinator time to wait for markers.
+pub(crate) const TO_COORDINATOR: Policy<'static> = Policy {
+    repeat: Repeat::Idempotent,
+    attempt_timeout: Some(limits::MARKERS_WAIT_MAX.saturating_add(Duration::from_secs(1))),
+    is_transient: &is_misrouted,
+    no_response: ErrorCode::NotCoordinator,
+};
+
+/// Whether the error means that the call did not reach the coordinator's leader.
+fn is_misrouted(error: &Error) -> bool {
+    matches!(error.error_code(), Ok(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
+}
+
+/// The error for the client, after a call to the coordinator of `subject` has failed with `error`.
+pub(crate) fn after_retries(session: &Session, subject: impl Display, error: Error) -> Error {
+    if !is_misrouted(&error) || !session.may_forward() {
+        return error;
+    }
+    let message = format!("the coordinator of {subject} has no leader");
+    Error::new(ErrorCode::CoordinatorNotAvailable, message)
+        .with_retry_after(limits::RETRY_AFTER)
+        .with_maybe_written(error.maybe_written)
 }

@@ -1,16 +1,13 @@
 //! Offset lookups for clients that track leader epochs themselves (KIP-320).
 
-use std::sync::Arc;
-
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_raft::{Partition, Watermarks};
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term, Timestamp};
+use tidelog_types::{Offset, Term, Timestamp};
 
 use crate::auth::{Operation, Resource};
-use crate::cluster::Cluster;
-use crate::cluster::hosted::Replica;
-use crate::partition::position::{find_time, fresh_view, read_error, serving, visible_end};
+use crate::partition::{Need, epoch_end};
+use crate::partition::{find_time, fresh_view, serving, visible_end};
 use crate::request::PartitionRef;
 use crate::{Error, Session};
 
@@ -58,8 +55,9 @@ impl Session {
             self.authorize(Operation::Describe, Resource::Topic(at.topic))?;
             let cluster = self.core.cluster()?;
             let group = cluster.find_fresh(at.topic, at.partition, at.topic_id).await?;
-            let (_, partition) = serving_in_epoch(&cluster, group, leader_epoch)?;
-            let view = fresh_view(self, &cluster, &partition).await?;
+            let need = leader_epoch.map_or(Need::Leader, Need::LeaderIn);
+            let partition = serving(&cluster, group, need)?.partition().clone();
+            let view = fresh_view(&self.core, &cluster, &partition).await?;
             let term = partition.leadership().borrow().term;
             let end = visible_end(&partition, &view, isolation);
             let by_time = |(offset, time)| (offset < end).then_some((offset, Some(time)));
@@ -70,7 +68,7 @@ impl Session {
                 Lookup::MaxTimestamp => find_newest(&partition, view).await?.and_then(by_time),
                 Lookup::EpochEnd(epoch) if epoch > term => None,
                 Lookup::EpochEnd(epoch) => {
-                    let end = partition.term_end(epoch).await.map_err(|err| read_error(&err))?;
+                    let end = epoch_end(&partition, epoch).await?;
                     Some((end.unwrap_or(view.progress.high_watermark), None))
                 }
             };
@@ -79,26 +77,6 @@ impl Session {
         }
         .boxed()
     }
-}
-
-/// Returns the partition if this broker leads it. If the client gives a leader epoch, that must be
-/// the current one.
-pub(super) fn serving_in_epoch(
-    cluster: &Cluster,
-    group: RaftGroupId,
-    leader_epoch: Option<i32>,
-) -> Result<(Arc<Replica>, Partition), Error> {
-    let (replica, partition) = serving(cluster, group, None)?;
-    let current = partition.leadership().borrow().term.to_leader_epoch();
-    let Some(given) = leader_epoch.filter(|given| *given != current) else {
-        return Ok((replica, partition));
-    };
-    let message = format!("the leader epoch is {current}, but the request has {given}");
-    Err(if given < current {
-        Error::new(ErrorCode::FencedLeaderEpoch, message).with_leader(cluster.leader_hint(group))
-    } else {
-        Error::new(ErrorCode::UnknownLeaderEpoch, message)
-    })
 }
 
 /// Finds the first record with the largest timestamp, by binary search over all possible

@@ -1,4 +1,11 @@
-//! Reads for consumers.
+//! Reads for consumers, in any protocol.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `reader` | streams the batches of a partition that this broker leads |
+//! | `records` | `FetchRecords`, which decodes them for the client, on any broker |
+//! | `offsets` | `ListOffsets` |
+//! | `lookup` | the offset lookups of Kafka clients |
 
 pub(crate) mod lookup;
 pub(crate) mod offsets;

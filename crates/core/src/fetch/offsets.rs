@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use tidelog_proto::v1::list_offsets_result::Result as Listed;
@@ -13,22 +12,29 @@ use tidelog_proto::v1::{
 };
 use tidelog_raft::{Partition, Watermarks};
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{BrokerId, ErrorCode, Offset, RaftGroupId, Timestamp};
-use tokio::time::{Instant, sleep};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, Timestamp};
+use tokio::time::Instant;
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
-use crate::partition::position::{
-    find_time, fresh_view, read_error, resolve, serving, visible_end,
-};
+use crate::cluster::route::{Attempt, LeaderCall, Policy, Repeat};
+use crate::partition::append_time_at;
+use crate::partition::led_partition;
+use crate::partition::{find_time, fresh_view, resolve, visible_end};
 use crate::request::{at_most, invalid, isolation};
 use crate::{Session, limits};
 
-/// The delay before retrying after a `NotLeader` error, which lets a leadership transfer finish.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
-
 /// The maximum number of concurrent partition lookups.
 const CONCURRENCY_MAX: usize = 32;
+
+/// A lookup is one step of a larger call, which must not wait for an offline partition. So it is
+/// retried only after `NOT_LEADER`, which lets a leadership transfer finish.
+const TO_LEADER: Policy<'static> = Policy {
+    repeat: Repeat::Read,
+    attempt_timeout: None,
+    is_transient: &|error| error.error_code() == Ok(ErrorCode::NotLeader),
+    no_response: ErrorCode::LeaderNotAvailable,
+};
 
 /// A partition that this broker leads, with its watermarks as of the call.
 type Confirmed = Result<(Partition, Watermarks), Error>;
@@ -71,7 +77,7 @@ pub(crate) async fn list(
 
 /// Resolves `spec` on the partition's leader, which may be another broker. Retries if leadership
 /// has just moved.
-pub(super) async fn find_offset(
+pub(crate) async fn find_offset(
     session: &Session,
     cluster: &Arc<Cluster>,
     topic: &str,
@@ -80,51 +86,36 @@ pub(super) async fn find_offset(
     isolation: Isolation,
 ) -> Result<Offset, Error> {
     let deadline = Instant::now() + limits::LINEARIZE_TIMEOUT;
-    let mut hinted = None;
-    loop {
-        match ask_leader(session, cluster, topic, group, spec, isolation, hinted).await {
-            Err(error)
-                if error.error_code() == Ok(ErrorCode::NotLeader) && Instant::now() < deadline =>
-            {
-                hinted = error.leader.map(|hint| hint.broker());
-                sleep(RETRY_DELAY).await;
-            }
-            // Remove the partition leader's address (the leader hint) from the error. This lookup
-            // is only one step of the client's call, and the hint would make the client send the
-            // whole call to that leader.
-            found => return found.map_err(|error| error.with_leader(None)),
-        }
-    }
+    // The larger call may have been forwarded, but this step has not.
+    let call = LeaderCall::new(cluster, group, TO_LEADER, deadline);
+    let found = call.run(|attempt| ask_leader(session, call, attempt, topic, spec, isolation));
+    // The hint would make the client send its whole call to the partition's leader.
+    found.await.map_err(|error| error.with_leader(None))
 }
 
-/// Makes one attempt to resolve `spec`. A remote call goes to the `hinted` broker if there is one,
-/// and otherwise to the known leader.
 async fn ask_leader(
     session: &Session,
-    cluster: &Arc<Cluster>,
+    LeaderCall { cluster, group, .. }: LeaderCall<'_>,
+    attempt: Attempt<'_>,
     topic: &str,
-    group: RaftGroupId,
     spec: Spec,
     isolation: Isolation,
-    hinted: Option<BrokerId>,
 ) -> Result<Offset, Error> {
     let none = || {
         let message = format!("partition {topic}/{} has no leader", group.partition);
         Error::new(ErrorCode::LeaderNotAvailable, message).with_retry_after(limits::RETRY_AFTER)
     };
-    let (leader, _) = cluster.leader_of(group).ok_or_else(none)?;
-    if leader == cluster.me {
-        let partition = serving(cluster, group, None)?.1;
-        let view = fresh_view(session, cluster, &partition).await?;
+    let Some(leader) = attempt.remote else {
+        cluster.leader_of(group).ok_or_else(none)?;
+        let partition = led_partition(cluster, group)?;
+        let view = fresh_view(&session.core, cluster, &partition).await?;
         return resolve(&partition, view, &spec, isolation).await;
-    }
+    };
     let spec = Some(OffsetSpec { spec: Some(spec) });
     let item = ListOffsetsItem { topic: topic.to_owned(), partition: group.partition.0, spec };
     let isolation = tidelog_proto::v1::Isolation::from(isolation).into();
     let request = ListOffsetsRequest { items: vec![item], unconfirmed: false, isolation };
-    let response =
-        cluster.forward(hinted.unwrap_or(leader.broker), &request, limits::LINEARIZE_TIMEOUT).await;
-    let results = response.map_err(|err| err.or_else(|_| none()))?.results;
+    let results = leader.send(&request).await?.results;
     match results.into_iter().next().and_then(|first| first.result) {
         Some(Listed::Found(found)) => Offset::from_wire(found.offset).ok_or_else(none),
         Some(Listed::Error(error)) => Err(error),
@@ -161,10 +152,10 @@ async fn confirm(
     unconfirmed: bool,
 ) -> (RaftGroupId, Confirmed) {
     let fresh = async {
-        let partition = serving(cluster, group, None)?.1;
+        let partition = led_partition(cluster, group)?;
         let view = match unconfirmed {
             true => partition.watermarks(),
-            false => fresh_view(session, cluster, &partition).await?,
+            false => fresh_view(&session.core, cluster, &partition).await?,
         };
         Ok((partition, view))
     };
@@ -185,8 +176,7 @@ async fn look_up(
     let (offset, time_ms) = match spec.ok_or_else(|| invalid(missing))? {
         spec @ Spec::Offset(_) => {
             let offset = resolve(partition, view, spec, isolation).await?;
-            let appended =
-                partition.append_time_at(offset).await.map_err(|err| read_error(&err))?;
+            let appended = append_time_at(partition, offset).await?;
             (offset, appended.map_or(-1, |time| time.0))
         }
         Spec::TimeMs(time) => {

@@ -1,5 +1,5 @@
-//! The read path. Every consumer reads through a [`Reader`], so all protocols share the same memory
-//! budget, throttling and metrics.
+//! Every consumer reads through a [`Reader`], so all protocols share the same memory budget, quotas
+//! and metrics.
 //!
 //! A read-committed reader stops at the last stable offset. Kafka clients get the stored batches with
 //! a list of the aborted transactions, and skip those themselves. For all other clients, the reader
@@ -9,21 +9,22 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_raft::{Leadership, Partition, Progress, ReadError, ReadPause, Role, Watermarks};
-use tidelog_types::batch::{BatchKind, SharedBatch};
+use tidelog_raft::{Leadership, Partition, Progress, ReadError, Watermarks};
+use tidelog_types::batch::SharedBatch;
 use tidelog_types::transaction::{AbortedSet, Isolation};
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::lookup::serving_in_epoch;
 use crate::auth::{Operation, Resource};
-use crate::calls::Class;
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
-use crate::partition::position::{complete_from, fresh_view, read_error, resolve, serving};
+use crate::cluster::hosted::can_serve;
+use crate::partition::{Batches, LogReader, Need, Serving, epoch_end, is_visible};
+use crate::partition::{complete_from, fresh_view, read_error, resolve, serving};
 use crate::request::{PartitionRef, invalid};
+use crate::security::call_limits::Class;
 use crate::security::quotas::RECHECK_INTERVAL;
 use crate::security::revocation::AccessWatch;
 use crate::{Error, GaugeGuard, Reservation, Session};
@@ -55,22 +56,17 @@ pub struct Reader {
     session: Session,
     cluster: Arc<Cluster>,
     replica: Arc<Replica>,
-    partition: Partition,
+    log: LogReader,
     leadership: watch::Receiver<Leadership>,
     changes: watch::Receiver<Watermarks>,
     /// The partition's log start offset and high watermark, as of the last read.
     view: Watermarks,
-    /// The last stable offset, as of the last read.
-    stable: Offset,
-    isolation: Isolation,
     /// Whether the client skips markers and aborted batches itself.
     client_filters: bool,
     next: Offset,
     until: Option<Offset>,
-    /// Delays this reader's disk reads, so that they do not slow down producers' writes.
-    pause: ReadPause,
     /// Whether the reader serves only one request. Such a reader saves its disk read throttle
-    /// (`pause`) in the replica, so that the throttle also applies to the next request.
+    /// in the replica, so that the throttle also applies to the next request.
     is_short_lived: bool,
     /// If the last read was throttled, the time at which reading is allowed again.
     held_until: Option<Instant>,
@@ -139,7 +135,9 @@ impl Session {
             self.authorize(Operation::Read, Resource::Topic(at.topic))?;
             let cluster = self.core.cluster()?;
             let group = cluster.find(at.topic, at.partition, at.topic_id)?;
-            let (replica, partition) = serving_in_epoch(&cluster, group, leader_epoch)?;
+            let serving =
+                serving(&cluster, group, leader_epoch.map_or(Need::Leader, Need::LeaderIn))?;
+            let partition = serving.partition();
             let negative =
                 || Error::new(ErrorCode::OffsetOutOfRange, format!("offset {offset} is negative"));
             let next = Offset::from_wire(offset).ok_or_else(negative)?;
@@ -147,11 +145,11 @@ impl Session {
             if !(view.progress.log_start..=view.progress.high_watermark).contains(&next) {
                 // The offset is rarely out of range. Box the futures that handle this case, because
                 // they would otherwise enlarge the future of every call.
-                view = Box::pin(fresh_view(self, &cluster, &partition)).await?;
-                Box::pin(resolve(&partition, view, &Spec::Offset(offset), isolation)).await?;
+                view = Box::pin(fresh_view(&self.core, &cluster, partition)).await?;
+                Box::pin(resolve(partition, view, &Spec::Offset(offset), isolation)).await?;
             }
-            let reader = Reader::at(self, cluster, replica, partition, view, next).short_lived();
-            Ok(Reader { isolation, client_filters: true, ..reader })
+            let reader = Reader::at(self, cluster, serving, isolation, view, next).short_lived();
+            Ok(Reader { client_filters: true, ..reader })
         }
         .boxed()
     }
@@ -171,41 +169,41 @@ impl Reader {
         group: RaftGroupId,
         start: Start,
     ) -> Result<Self, Error> {
-        let (replica, partition) = serving(&cluster, group, start.leader_epoch)?;
-        let view = fresh_view(session, &cluster, &partition).await?;
+        let serving =
+            serving(&cluster, group, start.leader_epoch.map_or(Need::Leader, Need::LeaderSince))?;
+        let partition = serving.partition();
+        let view = fresh_view(&session.core, &cluster, partition).await?;
         let position = start.position.ok_or_else(|| {
             invalid("the start position is missing: set an offset, a time, earliest or latest")
         })?;
-        let next = resolve(&partition, view, &position, start.isolation).await?;
+        let next = resolve(partition, view, &position, start.isolation).await?;
         if let (Spec::Offset(_), Some(epoch @ 0..)) = (position, start.previous_epoch) {
-            check_history(&partition, next, epoch).await?;
+            check_history(partition, next, epoch).await?;
         }
-        let reader = Self::at(session, cluster, replica, partition, view, next);
-        Ok(Self { isolation: start.isolation, ..reader })
+        Ok(Self::at(session, cluster, serving, start.isolation, view, next))
     }
 
     fn at(
         session: &Session,
         cluster: Arc<Cluster>,
-        replica: Arc<Replica>,
-        partition: Partition,
+        serving: Serving,
+        isolation: Isolation,
         view: Watermarks,
         next: Offset,
     ) -> Self {
+        let mut log = LogReader::new(serving.partition().clone(), isolation);
+        log.refresh(&view);
         Self {
             session: session.clone(),
             cluster,
-            replica,
-            leadership: partition.leadership(),
-            changes: partition.watch_watermarks(),
-            stable: partition.last_stable_offset(&view),
-            isolation: Isolation::default(),
+            replica: serving.replica,
+            leadership: log.partition.leadership(),
+            changes: log.partition.watch_watermarks(),
+            log,
             client_filters: false,
-            partition,
             view,
             next,
             until: None,
-            pause: ReadPause::default(),
             is_short_lived: false,
             held_until: None,
             access: session.watch_access(),
@@ -215,9 +213,9 @@ impl Reader {
 
     /// Marks the reader as serving only one request. Such readers share the replica's disk read
     /// throttle, so that throttling continues from one request to the next.
-    pub(super) fn short_lived(self) -> Self {
-        let pause = *self.replica.read_pause.borrow();
-        Self { pause, is_short_lived: true, ..self }
+    pub(super) fn short_lived(mut self) -> Self {
+        self.log.pause = *self.replica.read_pause.borrow();
+        Self { is_short_lived: true, ..self }
     }
 
     /// Whether records were left unread by the last read.
@@ -246,46 +244,41 @@ impl Reader {
     /// The range from the log start offset to the end that this reader can see, as of the last read.
     #[must_use]
     pub fn retained(&self) -> std::ops::Range<Offset> {
-        let end =
-            if self.reads_committed() { self.stable.max(self.next) } else { self.high_watermark() };
+        let end = if self.log.reads_committed() {
+            self.last_stable_offset().max(self.next)
+        } else {
+            self.high_watermark()
+        };
         self.view.progress.log_start..end
     }
 
     /// The partition's current [`complete_from`] offset. The view of the last read would miss a
     /// compaction that ran during that read.
     pub(super) fn complete_from(&self) -> Offset {
-        complete_from(&self.partition.watermarks().progress)
+        complete_from(&self.log.partition.watermarks().progress)
     }
 
     /// The high watermark, as of the last read.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         // More records may have been committed during the last read.
-        self.view.progress.high_watermark.max(self.next).max(self.stable)
+        self.view.progress.high_watermark.max(self.next).max(self.last_stable_offset())
     }
 
     /// The last stable offset, as of the last read.
     #[must_use]
     pub const fn last_stable_offset(&self) -> Offset {
-        self.stable
-    }
-
-    fn reads_committed(&self) -> bool {
-        self.isolation != Isolation::ReadUncommitted
+        self.log.last_stable_offset()
     }
 
     /// The offset up to which this reader can read now.
     fn readable(&self) -> Offset {
-        if self.reads_committed() {
-            self.view.readable.min(self.stable)
-        } else {
-            self.view.readable
-        }
+        self.log.end(&self.view)
     }
 
     fn refresh(&mut self) {
         self.view = *self.changes.borrow_and_update();
-        self.stable = self.stable.max(self.partition.last_stable_offset(&self.view));
+        self.log.refresh(&self.view);
     }
 
     /// The partition's leader epoch.
@@ -326,7 +319,7 @@ impl Reader {
     ) -> Result<Option<Fetched>, Error> {
         self.session.authorize(Operation::Read, Resource::Topic(self.replica.topic.as_str()))?;
         let leadership = *self.leadership.borrow_and_update();
-        if leadership.role != Role::Leader || !leadership.ready || self.session.core.is_stopping() {
+        if !can_serve(&leadership) || self.session.core.is_stopping() {
             return Err(self.cluster.not_leader(self.replica.group));
         }
         self.refresh();
@@ -334,7 +327,7 @@ impl Reader {
         if offset < log_start {
             return Err(read_error(&ReadError::OutOfRange { offset, log_start, high_watermark }));
         }
-        self.held_until = self.throttled_until().max(self.over_quota_until());
+        self.held_until = self.log.throttled_until(self.next).max(self.over_quota_until());
         if bytes_wanted == 0 || self.next >= self.readable() || self.held_until.is_some() {
             return Ok(None);
         }
@@ -380,7 +373,7 @@ impl Reader {
         {
             self.refresh();
         }
-        if let Some(until) = self.throttled_until() {
+        if let Some(until) = self.log.throttled_until(self.next) {
             sleep_until(until).await;
         }
         self.refresh();
@@ -391,10 +384,6 @@ impl Reader {
         (!delay.is_zero()).then(|| Instant::now() + delay.min(RECHECK_INTERVAL))
     }
 
-    fn throttled_until(&self) -> Option<Instant> {
-        self.partition.read_due(self.pause, self.next)
-    }
-
     /// Reads from the log within the fetch memory budget, without advancing. Also returns the
     /// offset after the read.
     pub(super) async fn read_batches(
@@ -403,18 +392,11 @@ impl Reader {
     ) -> Result<(Fetched, Offset), Error> {
         let core = &self.session.core;
         let memory = core.fetched.reserve_up_to(bytes_max, READ_BYTES_MIN);
-        let began = Instant::now();
-        let read = self.partition.read_shared(&mut self.pause, self.next, memory.bytes()).await;
-        core.counters.fetch_read_times.record(began.elapsed());
+        let read = self.log.read(core, self.next, memory.bytes()).await;
         if self.is_short_lived {
-            self.replica.read_pause.send_replace(self.pause);
+            self.replica.read_pause.send_replace(self.log.pause);
         }
-        let mut batches = read.map_err(|err| read_error(&err))?;
-        self.stable =
-            self.stable.max(self.partition.last_stable_offset(&self.partition.watermarks()));
-        if self.reads_committed() {
-            batches.truncate(batches.partition_point(|batch| batch.next_offset() <= self.stable));
-        }
+        let Batches { mut batches, aborted } = read?;
         let mut without_batches = self.next;
         if let Some(until) = self.until
             && batches.last().is_some_and(|last| last.base_offset() >= until)
@@ -423,36 +405,12 @@ impl Reader {
             without_batches = until;
         }
         let next = batches.last().map_or(without_batches, SharedBatch::next_offset);
-        let mut fetched = Fetched { batches, aborted: AbortedSet::default(), memory };
-        if fetched.batches.iter().any(|batch| batch.kind() != BatchKind::Plain) {
-            // Box the future, which would otherwise enlarge that of every read.
-            Box::pin(self.filter(&mut fetched)).await?;
-        }
-        Ok((fetched, next))
-    }
-
-    /// Finds the aborted transactions, and hides them and the markers unless the client does that.
-    async fn filter(&self, fetched: &mut Fetched) -> Result<(), Error> {
-        if self.reads_committed() {
-            let aborted = self.partition.aborted_among(&fetched.batches).await;
-            fetched.aborted = aborted.map_err(|err| read_error(&err))?;
-        }
-        if self.client_filters {
-            return Ok(());
-        }
-        for batch in &mut fetched.batches {
-            let is_hidden = match batch.kind() {
-                BatchKind::Plain => false,
-                BatchKind::Transactional => {
-                    fetched.aborted.contains(batch.producer_id(), batch.base_offset())
-                }
-                _ => true,
-            };
-            if is_hidden {
+        if !self.client_filters {
+            for batch in batches.iter_mut().filter(|batch| !is_visible(batch, &aborted)) {
                 *batch = batch.clone().into_placeholder();
             }
         }
-        Ok(())
+        Ok((Fetched { batches, aborted, memory }, next))
     }
 
     /// Moves the reader to offset `next`, and adds the delivered batches, records and bytes to the
@@ -471,8 +429,7 @@ impl Reader {
 /// client read, the one before offset `next`. Fails if that epoch now ends before `next`, which
 /// means that records the client has read are no longer in the log.
 async fn check_history(partition: &Partition, next: Offset, epoch: i32) -> Result<(), Error> {
-    let end = partition.term_end(Term(epoch as u64)).await.map_err(|err| read_error(&err))?;
-    match end {
+    match epoch_end(partition, Term(epoch as u64)).await? {
         Some(end) if end < next => {
             let message = format!(
                 "log truncation detected: the record before offset {next} was read in \

@@ -1,29 +1,34 @@
-//! Reads a partition from any broker: decodes batches on the leader, or forwards the call there.
+//! `FetchRecords`, for clients that cannot decode batches. Any broker accepts it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use prost::Message;
-use tidelog_proto::v1::{
-    Error, FetchRecordsRequest, FetchRecordsResponse, FetchedRecord, Record, RecordHeader,
-};
+use tidelog_proto::v1::{Error, FetchRecordsRequest, FetchRecordsResponse, FetchedRecord};
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::user::QuotaKey;
-use tidelog_types::{BrokerId, ErrorCode, Offset, RaftGroupId, batch};
-use tokio::time::{Instant, sleep};
+use tidelog_types::{ErrorCode, Offset, RaftGroupId, batch};
+use tokio::time::Instant;
 
 use super::reader::{READ_BYTES_MIN, Reader, Start};
 use crate::auth::{Operation, Resource};
-use crate::calls::Class;
 use crate::cluster::Cluster;
-use crate::cluster::route::{RETRY_DELAY, may_retry, remote_leader};
-use crate::produce::invalid_batch;
-use crate::request::{isolation, size, task_failed, time};
+use crate::cluster::route::{Policy, Remote, Repeat, is_temporary};
+use crate::partition::invalid_batch;
+use crate::partition::{self, record_bytes, record_to_proto};
+use crate::request::{isolation, size, time};
+use crate::security::call_limits::Class;
 use crate::{GaugeGuard, Reservation, Session, limits};
 
 /// How long a fetch keeps trying to reach a leader.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+const TO_LEADER: Policy<'static> = Policy {
+    repeat: Repeat::Read,
+    attempt_timeout: None,
+    is_transient: &is_temporary,
+    no_response: ErrorCode::BrokerNotAvailable,
+};
 
 /// A `FetchRecords` response, with the resources to hold until it is sent: a memory reservation,
 /// and a permit that counts against the limit of concurrent calls. An empty response may have no
@@ -55,37 +60,26 @@ async fn fetch_from_leader(
     topic_id: &str,
     bounds: &FetchLimits,
 ) -> Result<Fetched, Error> {
-    let cluster = session.core.cluster()?;
+    let cluster = &session.core.cluster()?;
     let group = cluster.find_fresh(&request.topic, request.partition, topic_id).await?;
-    let until = Instant::now() + FETCH_TIMEOUT;
-    loop {
-        let read = match remote_leader(session, &cluster, group) {
-            None => fetch_local(session, &cluster, group, request, bounds).await,
-            Some(leader) => {
-                let read =
-                    fetch_remote(session, &cluster, leader, request, bounds, until + bounds.wait)
-                        .await;
-                // The forwarded request identifies the topic only by name. Check the topic's id
-                // again, in case the topic was deleted and re-created during the read.
-                read.and_then(|read| {
-                    cluster.find(&request.topic, request.partition, topic_id).map(|_| read)
-                })
-            }
+    let call = session.leader_call(cluster, group, TO_LEADER, Instant::now() + FETCH_TIMEOUT);
+    let read = call.held_for(bounds.wait).run(|attempt| async move {
+        let Some(leader) = attempt.remote else {
+            return fetch_local(session, cluster, group, request, bounds).await;
         };
-        match read {
-            Err(error) if may_retry(session, &error, until) => sleep(RETRY_DELAY).await,
-            other => return other.map_err(|error| session.fetch_failed(error)),
-        }
-    }
+        let read = fetch_remote(session, leader, request, bounds).await?;
+        // The forwarded request identifies the topic only by name. Check the topic's id again, in
+        // case the topic was deleted and re-created during the read.
+        cluster.find(&request.topic, request.partition, topic_id).map(|_| read)
+    });
+    read.await.map_err(|error| session.fetch_failed(error))
 }
 
 async fn fetch_remote(
     session: &Session,
-    cluster: &Cluster,
-    leader: BrokerId,
+    leader: Remote<'_>,
     request: &FetchRecordsRequest,
     bounds: &FetchLimits,
-    until: Instant,
 ) -> Result<Fetched, Error> {
     // A long poll does not count against the limit of concurrent calls while it waits, so that idle
     // consumers do not block other calls.
@@ -95,12 +89,7 @@ async fn fetch_remote(
     // Ask the leader for no more bytes than this broker could reserve.
     let reserved = session.core.fetched.reserve_up_to(bounds.bytes, READ_BYTES_MIN).bytes();
     request.max_bytes = u32::try_from(reserved).unwrap_or(u32::MAX);
-    let lost = |reason| {
-        let message = format!("cannot read from the partition's leader: {reason}");
-        Error::new(ErrorCode::BrokerNotAvailable, message)
-    };
-    let response = cluster.forward(leader, &request, until - Instant::now()).await;
-    let response = response.map_err(|err| err.or_else(lost))?;
+    let response = leader.send(&request).await?;
     if permit.is_none() && !response.records.is_empty() {
         // The long poll returned records, so it now counts against the limit of concurrent calls.
         // At the limit, fail and drop the records. The client can fetch them again, whereas keeping
@@ -153,21 +142,13 @@ async fn fetch_local(
     let permit = session.admit(Class::Records)?;
     let (crate::Fetched { batches, mut memory, .. }, next) =
         reader.read_batches(bounds.bytes).await?;
-    let read: Vec<_> = batches.into_iter().map(SharedBatch::into_bytes).collect();
-    let (start, batches, bytes_max) = (reader.next_offset(), read.len(), memory.bytes());
-    let decompress_permit = Arc::clone(&session.core.decompression_slots).acquire_owned().await;
-    // Decode on a blocking thread: decompressing a large batch on an async worker could delay Raft
-    // heartbeats for too long.
-    let records_max = bounds.records;
-    let decoded = move || {
-        // This closure keeps running even if the call is cancelled. Move the permit into it, so
-        // that the permit is held until decoding ends.
-        let _decompress_permit = decompress_permit;
-        decode(&read, start, records_max, bytes_max)
-    };
-    let decoded = session.core.env.blocking(decoded).await.map_err(task_failed)?;
+    let start = reader.next_offset();
+    let count = batches.len();
+    let (records_max, bytes_max) = (bounds.records, memory.bytes());
+    let work = move |batches| decode(batches, start, records_max, bytes_max);
+    let decoded = partition::decode(&session.core, batches, work).await?;
     let Decoded { records, bytes, next: unsent } = decoded.map_err(invalid_batch)?;
-    reader.advance(unsent.unwrap_or(next), batches, records.len() as u64, bytes);
+    reader.advance(unsent.unwrap_or(next), count, records.len() as u64, bytes);
     memory.resize(bytes);
     Ok((response(&reader, records, next), (memory, Some(permit))))
 }
@@ -197,14 +178,14 @@ struct Decoded {
 /// # Errors
 /// Fails if a batch is corrupt, or if the first record exceeds the maximum message size.
 fn decode(
-    batches: &[Bytes],
+    batches: Vec<SharedBatch>,
     start: Offset,
     records_max: usize,
     bytes_max: usize,
 ) -> Result<Decoded, batch::BatchError> {
     let mut decoded = Decoded::default();
     for batch in batches {
-        for record in batch::records(batch, limits::DECOMPRESSED_BYTES_MAX)? {
+        for record in batch::records(&batch.into_bytes(), limits::DECOMPRESSED_BYTES_MAX)? {
             let record = record?;
             if record.offset < start {
                 continue;
@@ -226,35 +207,4 @@ fn decode(
         }
     }
     Ok(decoded)
-}
-
-/// The memory that a record takes in a response, including per-record and per-header overhead. This
-/// is always more than the record's encoded size, so limiting a response's memory also limits its
-/// encoded size.
-pub(crate) fn record_bytes(record: &batch::Record) -> usize {
-    let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-    let header = |header: &batch::Header| {
-        size_of::<RecordHeader>() + header.name.len() + length(&header.value)
-    };
-    let headers = record.headers.iter().map(header).sum::<usize>();
-    size_of::<FetchedRecord>() + length(&record.key) + length(&record.value) + headers
-}
-
-/// Copies a record into its protobuf message. Sharing the batch's buffer would keep the whole
-/// decompressed batch in memory until the client has read the response.
-pub(crate) fn record_to_proto(record: batch::Record) -> FetchedRecord {
-    let own = |bytes: Option<Bytes>| bytes.map(|bytes| Bytes::copy_from_slice(&bytes));
-    let header = |header: batch::Header| RecordHeader {
-        name: header.name.as_str().to_owned(),
-        value: own(header.value),
-    };
-    FetchedRecord {
-        offset: record.offset.to_wire(),
-        record: Some(Record {
-            key: own(record.key),
-            value: own(record.value),
-            headers: record.headers.into_iter().map(header).collect(),
-            time_ms: Some(record.timestamp.0),
-        }),
-    }
 }

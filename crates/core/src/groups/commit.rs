@@ -23,13 +23,16 @@ use tracing::info;
 use super::coordinator::new_partitions;
 use super::heartbeat::committed_to_proto;
 use super::route::Call;
+use super::route::to_coordinator;
 use super::{command_error, member_id};
 use crate::auth::Operation;
 use crate::cluster::rejected;
 use crate::coordinator::LocalCoordinator;
 use crate::fetch::offsets::find_offset;
 use crate::request::{at_most, invalid};
+use crate::transactions::authorized_id;
 use crate::transactions::coordinator::{Enlistment, enlist};
+use crate::transactions::route::prepare;
 use crate::transactions::{producer, transactional_id};
 use crate::{Session, limits};
 
@@ -67,6 +70,20 @@ impl Call for CommitOffsetsRequest {
         failpoint!("answer", "commit", Before);
         Ok(CommitOffsetsResponse { results })
     }
+}
+
+/// Handles `CommitTransactionOffsets`.
+pub(crate) async fn commit_in_transaction(
+    session: &Session,
+    request: CommitTransactionOffsetsRequest,
+) -> Result<CommitTransactionOffsetsResponse, Error> {
+    authorized_id(session, Operation::Write, &request.transactional_id)?;
+    producer::identity(request.producer)?;
+    if request.commit.is_none() {
+        return Err(invalid("`commit` is missing: set the group and its offsets"));
+    }
+    prepare(&session.core, producer::deadline()).await?;
+    to_coordinator(session, request).await
 }
 
 impl Call for CommitTransactionOffsetsRequest {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::TryFutureExt;
 use futures_util::future::join_all;
 use tidelog_proto::v1::{
     DeleteGroupRequest, DeleteGroupResponse, DescribeGroupRequest, DescribeGroupResponse, Error,
@@ -15,7 +16,7 @@ use tidelog_state::metadata::PARTITIONS_MAX;
 use tidelog_types::{
     BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::info;
 
 use super::coordinator::new_partitions;
@@ -25,15 +26,13 @@ use super::route::Call;
 use super::{command_error, group_not_found, propose};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
+use crate::cluster::route::Failure;
 use crate::coordinator::{LocalCoordinator, coordinators};
-use crate::network::Endpoint;
+use crate::endpoint::Endpoint;
 use crate::{Session, limits};
 
 /// How long another broker may take to list the groups that it coordinates.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The delay before retrying when a coordinator has no reachable leader.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Lists the consumer groups that the caller may describe. If the caller is another broker, lists
 /// only the groups whose coordinators this broker leads.
@@ -52,18 +51,10 @@ pub(crate) async fn list(
     if coordinators(&cluster.machine()) == 0 {
         cluster.catch_up(deadline).await?;
     }
-    loop {
-        match list_once(&cluster).await {
-            Ok(groups) => {
-                let may_see =
-                    |it: &GroupListing| session.may_describe(Resource::Group(&it.group_id));
-                let groups = groups.into_values().filter(may_see).collect();
-                return Ok(ListGroupsResponse { groups, led: Vec::new() });
-            }
-            Err(error) if Instant::now() + RETRY_DELAY >= deadline => return Err(error),
-            Err(_) => sleep(RETRY_DELAY).await,
-        }
-    }
+    let attempt = |_: Option<&Error>| list_once(&cluster).map_err(Failure::Transient);
+    let groups = cluster.retry(deadline, attempt).await?.into_values();
+    let visible = groups.filter(|group| session.may_describe(Resource::Group(&group.group_id)));
+    Ok(ListGroupsResponse { groups: visible.collect(), led: Vec::new() })
 }
 
 async fn list_once(cluster: &Arc<Cluster>) -> Result<BTreeMap<String, GroupListing>, Error> {

@@ -12,18 +12,13 @@ mod subscribe;
 
 use tidelog_raft::CommandError;
 use tidelog_state::group::Command;
-use tidelog_types::{ErrorCode, GroupName, InvalidGroupText, MemberId};
+use tidelog_types::{ErrorCode, GroupName, MemberId};
 
+pub(crate) use self::commit::commit_in_transaction;
 pub(crate) use self::describe::list;
 pub(crate) use self::route::to_coordinator;
 use crate::coordinator::{LocalCoordinator, not_coordinator};
 use crate::{Error, invalid};
-
-/// Validates the group id of a request.
-pub(crate) fn group_name(id: &str) -> Result<GroupName, Error> {
-    let rejected = |err: InvalidGroupText| Error::new(ErrorCode::InvalidGroupId, err.to_string());
-    GroupName::new(id).map_err(rejected)
-}
 
 /// Validates the member id of a request.
 fn member_id(id: &str) -> Result<MemberId, Error> {

@@ -18,7 +18,7 @@ use super::step::{Selection, Step};
 use super::{Lookup, Removed, Scope, scope, store, sweep, unavailable};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
-use crate::partition::position::read_error;
+use crate::partition::{Batches, Need, batch_at, decode, find_readable_time, serving};
 use crate::{Core, Error};
 
 /// How many bytes are read from the log in one step.
@@ -125,7 +125,7 @@ impl Indexer {
         let Lookup { end, reply } = lookup;
         let reach = async {
             if self.position.is_none()
-                && self.cluster.serving(self.group).is_err()
+                && serving(&self.cluster, self.group, Need::Leader).is_err()
                 && !self.can_check_position(partition.watermarks().readable).await?
             {
                 return Err(unavailable("the replica is catching up"));
@@ -187,15 +187,16 @@ impl Indexer {
         }
         let (group, has_keys) = (self.group, scope.has_keys);
         if let Some(stored) = self.stored().await?.filter(|it| it.has_keys == has_keys)
-            && fits(partition, stored).await?
+            && fits(&self.core, partition, stored).await?
         {
             return Ok(*self.position.insert(stored));
         }
         let view = partition.watermarks();
         let mut next = view.progress.log_start;
         if !has_keys {
-            let first = partition.offset_at(self.core.now().saturating_sub(scope.window)).await;
-            next = first.map_err(|err| read_error(&err))?.map_or(view.readable, |it| it.0);
+            let since = self.core.now().saturating_sub(scope.window);
+            let first = find_readable_time(partition, since).await?;
+            next = first.map_or(view.readable, |(offset, _)| offset);
         }
         debug!(%group, offset = next.0, "building the record index");
         let generation = (self.core.env.node.entropy)();
@@ -232,28 +233,19 @@ impl Indexer {
                 false => unavailable("it waits for an open transaction to end"),
             });
         }
-        let batches = partition.read_shared(&mut self.pause, from, STEP_BYTES).await;
-        let mut batches = batches.map_err(|err| read_error(&err))?;
-        batches.retain(|batch| batch.base_offset() < end);
+        let mut reader = scope.reader(partition);
+        reader.pause = self.pause;
+        let read = reader.read(&self.core, from, STEP_BYTES).await;
+        self.pause = reader.pause;
+        let Batches { batches, aborted } = read?;
         if batches.is_empty() {
             return Err(unavailable("the log has changed"));
         }
-        let mut keys = None;
-        if scope.has_keys {
-            keys = Some(partition.aborted_among(&batches).await.map_err(|err| read_error(&err))?);
-        }
-        // Other topics need the slot too, so it is not held while the store may stall.
-        let slot = match batches.iter().any(SharedBatch::is_compressed) {
-            true => Arc::clone(&self.core.decompression_slots).acquire_owned().await.ok(),
-            false => None,
-        };
         let now = self.core.now();
         let ids_since = now.saturating_sub(scope.window);
-        let step = self.core.env.blocking(move || {
-            let _slot = slot;
-            Step::decode(batches, &Selection { from, ids_since, now, keys })
-        });
-        step.await.map_err(unavailable)?.map_err(|(offset, err)| {
+        let selection = Selection { from, ids_since, now, keys: scope.has_keys.then_some(aborted) };
+        let step = decode(&self.core, batches, move |batches| Step::decode(batches, &selection));
+        step.await?.map_err(|(offset, err)| {
             let message = format!("cannot index the keys of the batch at offset {offset}: {err}");
             Error::new(ErrorCode::CorruptMessage, message)
         })
@@ -308,21 +300,18 @@ impl Indexer {
 /// The end of the records that can be indexed now.
 pub(super) fn indexable_end(partition: &Partition, scope: Scope) -> Offset {
     let view = partition.watermarks();
-    if scope.has_keys {
-        partition.last_stable_offset(&view).min(view.readable)
-    } else {
-        view.readable
-    }
+    let mut reader = scope.reader(partition);
+    reader.refresh(&view);
+    reader.end(&view)
 }
 
 /// Whether the log still has the batch that was indexed last. After an unsafe recovery or a restored
 /// disk it may have other records at the same offsets.
-async fn fits(partition: &Partition, position: Position) -> Result<bool, Error> {
+async fn fits(core: &Core, partition: &Partition, position: Position) -> Result<bool, Error> {
     let view = partition.watermarks();
     if position.next <= view.progress.log_start || position.next > view.readable {
         return Ok(false);
     }
     let last = Offset(position.next.0 - 1);
-    let batches = partition.read_shared(&mut ReadPause::default(), last, 1).await;
-    Ok(batches.map_err(|err| read_error(&err))?.first().map(SharedBatch::crc) == position.last_crc)
+    Ok(batch_at(core, partition, last).await?.as_ref().map(SharedBatch::crc) == position.last_crc)
 }

@@ -10,7 +10,7 @@ use tidelog_types::{Offset, Timestamp};
 
 use super::rows::{HISTORY, LATEST, Position, Rows};
 use crate::Put;
-use crate::fetch::records::record_bytes;
+use crate::partition::record_bytes;
 
 /// The longest key that is stored as it is.
 const KEY_BYTES_MAX: usize = PREFIX_BYTES_MAX + SHA256_OUTPUT_LEN;

@@ -36,6 +36,7 @@ use std::time::Duration;
 
 use tidelog_raft::Partition;
 use tidelog_state::metadata::{Machine, TopicState};
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, TopicId};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -47,6 +48,7 @@ pub(crate) use self::step::ids_in;
 use self::store::Store;
 pub(crate) use self::sweep::Removed;
 use crate::cluster::Cluster;
+use crate::partition::LogReader;
 use crate::tasks::Tasks;
 use crate::{Core, Error, MemoryMap, limits};
 
@@ -88,6 +90,15 @@ struct Scope {
     /// How long ids are kept.
     window: Duration,
     has_keys: bool,
+}
+
+impl Scope {
+    /// A key counts only once its transaction has committed. The ids in transactions never count.
+    fn reader(self, partition: &Partition) -> LogReader {
+        let isolation =
+            if self.has_keys { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
+        LogReader::new(partition.clone(), isolation)
+    }
 }
 
 /// Asks a partition's task to index the log up to `end`.

@@ -6,6 +6,7 @@ use tidelog_types::{Offset, Timestamp, queue};
 
 use super::keys::{IndexKey, KeyRow};
 use crate::limits;
+use crate::partition::is_visible;
 
 /// The most ids and keys in one step. A step can end within a batch.
 const ENTRIES_PER_STEP: usize = 8_192;
@@ -74,11 +75,8 @@ impl Step {
 
     fn add_batch(&mut self, batch: SharedBatch, selection: &Selection) -> Result<(), BatchError> {
         let is_plain = batch.kind() == BatchKind::Plain;
-        let is_committed = |aborted: &AbortedSet| {
-            batch.kind() == BatchKind::Transactional
-                && !aborted.contains(batch.producer_id(), batch.base_offset())
-        };
-        if !is_plain && !selection.keys.as_ref().is_some_and(is_committed) {
+        if !is_plain && !selection.keys.as_ref().is_some_and(|aborted| is_visible(&batch, aborted))
+        {
             return Ok(());
         }
         // The window of a record from the future starts when the record is indexed.

@@ -9,10 +9,14 @@ use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, RaftGroupId};
 use tokio::time::Instant;
 
+use super::batch::Append;
 use super::decision::{batch_bytes, end_condition, keys};
-use super::route::{Call, Repeat};
-use super::{gate, quoted};
+use super::quoted;
+use super::route::Call;
 use crate::auth::Operation;
+use crate::cluster::route::Repeat;
+use crate::gate;
+use crate::partition::{Need, serving};
 use crate::request::{at_most, exhausted};
 use crate::schemas::validation;
 use crate::{Error, Session, invalid, limits, partition};
@@ -32,7 +36,7 @@ pub(crate) async fn append(
     session.charge(QuotaKey::ProduceRate, request.encoded_len());
 
     request.partition = Some(group.partition.0);
-    let repeat = if request.id.is_empty() { Repeat::Never } else { Repeat::Write };
+    let repeat = if request.id.is_empty() { Repeat::Never } else { Repeat::Idempotent };
     let forwarded = |timeout_ms| KeyAppendRequest { timeout_ms, ..request.clone() };
     call.at_leader(group, repeat, forwarded, || append_here(&call, group, &request)).await
 }
@@ -42,7 +46,8 @@ async fn append_here(
     group: RaftGroupId,
     request: &KeyAppendRequest,
 ) -> Result<KeyAppendResponse, Error> {
-    let (core, (replica, _)) = (&call.session.core, call.cluster.serving(group)?);
+    let core = &call.session.core;
+    let replica = serving(&call.cluster, group, Need::Leader)?.replica;
     let (rules, bytes) = (replica.batch_rules(), batch_bytes(request));
     if bytes > rules.batch_bytes_max {
         let message = format!(
@@ -73,7 +78,9 @@ async fn append_here(
         validation::check(core, &call.cluster, &replica.topic, rules, &batch, call.deadline)
             .await?;
     }
-    gate::submit(core, &call.cluster, group, request.clone(), memory).await
+    let append = Append { request: request.clone(), _memory: memory };
+    let outcome = gate::submit(core, &call.cluster, group, append).await?;
+    Ok(KeyAppendResponse { result: Some(outcome) })
 }
 
 fn check_request(request: &KeyAppendRequest) -> Result<(), Error> {

@@ -11,13 +11,16 @@ use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::route::{Call, Repeat};
+use super::route::Call;
 use super::view::View;
 use crate::auth::{Operation, Resource};
-use crate::calls::Class;
 use crate::cluster::forward::Rpc;
-use crate::partition::position::{fresh_view, serving};
+use crate::cluster::route::Repeat;
+use crate::partition::Need;
+use crate::partition::led_partition;
+use crate::partition::{fresh_view, serving};
 use crate::request::admin_deadline;
+use crate::security::call_limits::Class;
 use crate::{Error, Session, invalid};
 
 /// The first and the longest pause between two looks at a group's offsets.
@@ -59,18 +62,17 @@ impl<'a> Read<'a> {
     ) -> Result<R::Response, Error> {
         let Call { session, cluster, deadline, .. } = &self.call;
         let view = |partition| View::local(&session.core, cluster, partition);
-        let local = self.sufficient.end(group).and_then(|end| {
-            let partition = cluster.hosted.find(group)?.partition()?.clone();
-            (partition.watermarks().readable >= end).then_some(partition)
-        });
+        let need = self.sufficient.end(group).map(Need::Records);
+        let local =
+            need.and_then(|need| Some(serving(cluster, group, need).ok()?.partition().clone()));
         let mut response = None;
         if let Some(partition) = local {
             // After a failure, the leader may still be able to serve the read.
             response = timeout_at(*deadline, read(view(partition))).await.ok().and_then(Result::ok);
         }
         let linearizable = || async {
-            let (_, partition) = serving(cluster, group, None)?;
-            fresh_view(session, cluster, &partition).await?;
+            let partition = led_partition(cluster, group)?;
+            fresh_view(&session.core, cluster, &partition).await?;
             read(view(partition)).await
         };
         let response = match response {

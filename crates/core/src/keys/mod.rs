@@ -5,8 +5,9 @@
 //!
 //! # Appends
 //!
-//! `append` checks a request on its own. The partition's `gate` then takes all waiting appends, looks
-//! up their keys and ids, and evaluates their conditions in order (`decision`). It writes the accepted
+//! `append` checks a request on its own. In the partition's [gate](crate::gate), `batch` then takes
+//! all waiting appends, looks up their keys and ids, and evaluates their conditions in order
+//! (`decision`). It writes the accepted
 //! records as one batch, which the sequencer refuses unless it starts exactly where the log ended
 //! when the gate looked. So a decision takes effect only on the state that it was made for, whatever
 //! happened to the leadership in between.
@@ -24,9 +25,9 @@
 //! - Within the deduplication window, an id is written at most once.
 
 mod append;
+mod batch;
 mod decision;
 mod freshness;
-mod gate;
 mod read;
 mod route;
 mod scan;
@@ -35,7 +36,6 @@ mod watch;
 
 pub(crate) use self::append::append;
 pub(crate) use self::freshness::wait_for_group;
-pub(crate) use self::gate::Gates;
 pub(crate) use self::read::{get, history};
 pub(crate) use self::scan::scan;
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tidelog_state::metadata::{KeyConfig, Machine, Topic};
 use tidelog_types::{ErrorCode, FeatureLevel, PartitionId, RaftGroupId, TopicId};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::Instant;
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::forward::Rpc;
-use crate::cluster::route::{RETRY_DELAY, may_retry, remote_leader};
+use crate::cluster::route::{Policy, Repeat, is_temporary};
 use crate::cluster::{Cluster, rejected, unknown_topic};
 use crate::partition::partition_of;
 use crate::request::admin_deadline;
@@ -17,18 +17,6 @@ use crate::{Error, Session, invalid};
 
 /// The timeout of one repeatable attempt, so that a frozen leader cannot use up the whole deadline.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Extra time after a forwarded call's timeout, so that the leader's own error can arrive.
-const GRACE: Duration = Duration::from_millis(200);
-
-/// Whether an attempt with an unknown outcome may be made again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Repeat {
-    Read,
-    /// A write that has an id.
-    Write,
-    Never,
-}
 
 /// An authorized call on a topic.
 pub(super) struct Call<'a> {
@@ -121,34 +109,20 @@ impl<'a> Call<'a> {
         forwarded: impl Fn(u32) -> R,
         local: impl Fn() -> F,
     ) -> Result<R::Response, Error> {
-        let mut maybe_written = false;
-        loop {
-            let mut left = self.deadline.saturating_duration_since(Instant::now());
-            if repeat != Repeat::Never {
-                left = left.min(ATTEMPT_TIMEOUT);
+        let policy = Policy {
+            repeat,
+            attempt_timeout: (repeat != Repeat::Never).then_some(ATTEMPT_TIMEOUT),
+            is_transient: &is_temporary,
+            no_response: ErrorCode::RequestTimedOut,
+        };
+        let (forwarded, local) = (&forwarded, &local);
+        let call = self.session.leader_call(&self.cluster, group, policy, self.deadline);
+        let response = call.run(|attempt| async move {
+            match attempt.remote {
+                Some(leader) => leader.send_with_timeout(forwarded).await,
+                None => local().await,
             }
-            let attempt = match remote_leader(self.session, &self.cluster, group) {
-                None => timeout_at(Instant::now() + left, local()).await.unwrap_or_else(|_| {
-                    Err(no_response("timed out waiting for its quorum or its index".to_owned()))
-                }),
-                Some(leader) => {
-                    let request = forwarded((left.as_millis() as u32).max(1));
-                    let response = self.cluster.forward(leader, &request, left + GRACE).await;
-                    response.map_err(|err| err.or_else(no_response))
-                }
-            };
-            let Err(error) = attempt else { return attempt };
-            maybe_written |= error.maybe_written && repeat != Repeat::Read;
-            let error = error.with_maybe_written(maybe_written && repeat == Repeat::Never);
-            if !may_retry(self.session, &error, self.deadline) {
-                return Err(error.with_maybe_written(maybe_written));
-            }
-            sleep(RETRY_DELAY).await;
-        }
+        });
+        response.await
     }
-}
-
-fn no_response(reason: String) -> Error {
-    let message = format!("the partition's leader did not respond: {reason}");
-    Error::new(ErrorCode::RequestTimedOut, message)
 }

@@ -4,20 +4,18 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tidelog_proto::v1::KeyRecord;
-use tidelog_raft::{Partition, Progress, ReadError, ReadPause};
+use tidelog_raft::{Partition, Progress};
 use tidelog_types::batch::{self, BatchError, SharedBatch};
 use tidelog_types::key::{VERSION, version_in};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, canary};
 
 use crate::cluster::Cluster;
-use crate::fetch::records::record_to_proto;
+use crate::gate::Turn;
 use crate::index::{self, IndexKey, KeyRow, Removed, Rows};
-use crate::partition::position::{complete_from, read_error, wait_until_readable};
-use crate::produce::invalid_batch;
-use crate::queues::header;
-use crate::request::task_failed;
+use crate::partition::headers::header;
+use crate::partition::{self, batch_at};
+use crate::partition::{complete_from, invalid_batch, record_to_proto, wait_until_readable};
 use crate::{Core, Error, limits};
 
 /// A replica, and how far it had applied the log when a read began.
@@ -36,6 +34,12 @@ impl<'a> View<'a> {
         partition: Partition,
     ) -> Self {
         Self { core, cluster, progress: partition.watermarks().progress, partition }
+    }
+
+    /// The log that a turn of the gate decides for.
+    pub(super) fn of_turn(turn: &'a Turn<'_>) -> Self {
+        let partition = turn.partition.clone();
+        Self { core: turn.core(), cluster: turn.cluster(), partition, progress: turn.progress }
     }
 
     pub(super) fn group(&self) -> RaftGroupId {
@@ -106,44 +110,30 @@ impl<'a> View<'a> {
         offsets.sort_unstable();
         let (mut rest, mut records) = (&offsets[..], BTreeMap::new());
         while let Some(first) = rest.first() {
-            let batch = match self.partition.read_shared(&mut ReadPause::default(), *first, 1).await
-            {
-                Ok(batches) => batches.into_iter().next(),
-                Err(ReadError::OutOfRange { .. }) => None,
-                Err(err) => return Err(read_error(&err)),
-            };
+            let batch = batch_at(self.core, &self.partition, *first).await?;
             let end = batch.as_ref().map_or(*first, SharedBatch::next_offset).max(first.next());
             let (wanted, later) = rest.split_at(rest.partition_point(|offset| *offset < end));
             if let Some(batch) = batch {
-                records.extend(self.decode(batch, wanted.to_vec()).await?);
+                let number = self.group().partition.0;
+                let wanted = wanted.to_vec();
+                let work = move |batches| decode(batches, number, &wanted);
+                let found = partition::decode(self.core, vec![batch], work).await?;
+                records.extend(found.map_err(invalid_batch)?);
             }
             rest = later;
         }
         Ok(records)
     }
-
-    async fn decode(
-        &self,
-        batch: SharedBatch,
-        wanted: Vec<Offset>,
-    ) -> Result<Vec<(Offset, KeyRecord)>, Error> {
-        let (partition, is_compressed) = (self.group().partition.0, batch.is_compressed());
-        let decode = move || decode(&batch.into_bytes(), partition, &wanted).map_err(invalid_batch);
-        if !is_compressed {
-            return decode();
-        }
-        let slot = Arc::clone(&self.core.decompression_slots).acquire_owned().await;
-        self.core.env.blocking(move || (decode(), slot).0).await.map_err(task_failed)?
-    }
 }
 
 fn decode(
-    batch: &Bytes,
+    mut batches: Vec<SharedBatch>,
     partition: u32,
     wanted: &[Offset],
 ) -> Result<Vec<(Offset, KeyRecord)>, BatchError> {
     let mut found = Vec::with_capacity(wanted.len());
-    for record in batch::records(batch, limits::DECOMPRESSED_BYTES_MAX)? {
+    let batch = batches.pop().expect("the caller passes one batch").into_bytes();
+    for record in batch::records(&batch, limits::DECOMPRESSED_BYTES_MAX)? {
         let record = record?;
         let offset = record.offset;
         match wanted.binary_search(&offset) {

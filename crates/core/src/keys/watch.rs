@@ -24,10 +24,10 @@ use tokio::time::{Instant, sleep};
 
 use super::route::Call;
 use super::{freshness, scan};
-use crate::calls::Class;
 use crate::fetch::records;
-use crate::queues::header;
+use crate::partition::headers::header;
 use crate::request::at_most;
+use crate::security::call_limits::Class;
 use crate::{Error, Reservation, Session, limits};
 
 /// How long a fetch waits for a change.

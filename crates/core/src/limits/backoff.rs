@@ -1,4 +1,4 @@
-//! Exponential backoff for a request that a memory budget, queue or rate limit has rejected.
+//! Exponential backoff between the attempts of a request.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use tokio::time::{Instant, sleep_until};
 const DELAY_MIN: Duration = Duration::from_millis(1);
 const DELAY_MAX: Duration = Duration::from_millis(32);
 
-/// The growing delay between retries of a request that a limit has rejected.
+/// The growing delay between retries of a request that a limit has rejected, or that has not
+/// reached a leader.
 ///
 /// Several budgets, queues and rate limits can reject a request. Retrying works for all of them,
 /// and the code that frees capacity does not have to wake any waiting request.

@@ -57,7 +57,7 @@ families! {
         FETCH_BATCHES: Counter "tidelog_fetch_batches_total" [], "Batches sent to consumers.";
         FETCH_RECORDS: Counter "tidelog_fetch_records_total" [], "Records sent to consumers. For compacted topics, it also counts the records that compaction has removed from the batches sent.";
         FETCH_BYTES: Counter "tidelog_fetch_bytes_total" [], "Bytes of batches sent to consumers.";
-        FETCH_READ_SECONDS: Histogram "tidelog_fetch_read_seconds" [], "Latency of reads for consumers, from memory or disk.";
+        FETCH_READ_SECONDS: Histogram "tidelog_fetch_read_seconds" [], "Latency of reads from a partition for consumers, queues and the record index, from memory or disk.";
         FETCH_ERRORS: Counter "tidelog_fetch_errors_total" ["code"], "Fetches that failed, by error code.";
         FETCH_STREAMS: Gauge "tidelog_fetch_streams" [], "Open fetch streams.";
         FETCHED_BYTES: Gauge "tidelog_fetched_bytes" [], "Bytes read for consumers but not sent yet. Limited by limits.fetch_bytes.";

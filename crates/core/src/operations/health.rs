@@ -13,8 +13,7 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::auth::{Operation, Resource};
-use crate::cluster::Cluster;
-use crate::core::Phase;
+use crate::cluster::{Cluster, Phase};
 use crate::replicas::availability::Availability;
 use crate::{Session, Tls, limits};
 

@@ -8,5 +8,6 @@ mod outages;
 pub(crate) mod partitions;
 pub(crate) mod rebalance;
 mod recover;
+mod replication_factor;
 mod settings;
 mod stop;

@@ -51,7 +51,7 @@ impl Session {
     ) -> Result<LeaderHint, Error> {
         self.authorize(Operation::Alter, Resource::Cluster)?;
         let group = cluster.find_fresh(&item.topic, item.partition, "").await?;
-        let (replica, before) = cluster.serving(group)?;
+        let (replica, before) = cluster.led_replica(group)?;
         let partition = replica.partition().ok_or_else(|| cluster.not_leader(group))?;
         let status = partition.raft_status();
         let to = match item.to_broker_id {

@@ -1,12 +1,50 @@
-//! What every feature needs in order to use a partition.
+//! How every feature uses a partition. No other module reads a partition's log or proposes records.
 //!
-//! - `permit` authorizes a write at the topic that it really goes to.
-//! - `placement` maps a key to its partition.
-//! - `write` encodes records, and appends them through the partition's leader.
+//! | Module | Job |
+//! |---|---|
+//! | `serving` | decides whether this broker's replica may serve a request |
+//! | `position` | finds an offset by a time, an epoch or a bound |
+//! | `read` | reads batches, under an isolation level and the disk throttle |
+//! | `decode`, `headers` | turn batches into records, without delaying heartbeats |
+//! | `placement` | maps a key to its partition |
+//! | `encode` | builds the batches that the broker writes for its clients |
+//! | `admission`, `append` | reserve memory for a batch, validate it, and propose it on the leader |
+//! | `write` | takes a batch to the leader from any broker |
+//! | `errors` | converts the errors of Raft into those of the protocol |
+//!
+//! The caller authorizes its client. Schema validation and transaction enlistment are in `produce`.
+//!
+//! # Invariants
+//!
+//! - A read returns only committed batches, in order. A read-committed one stops at the last stable
+//!   offset.
+//! - A batch is validated before it is proposed, and holds its memory until Raft is done with it.
+//! - A batch that names its base offset is written there or not at all.
+//! - Async workers never decompress.
 
+mod admission;
+mod append;
+mod decode;
+mod encode;
+mod errors;
+pub(crate) mod headers;
 mod placement;
-pub(crate) mod position;
+mod position;
+mod read;
+mod serving;
 mod write;
 
+pub(crate) use self::admission::{Reserved, Writer};
+pub use self::append::Ack;
+pub(crate) use self::append::{QueuedBatch, append, append_marker};
+pub(crate) use self::decode::{decode, record_bytes, record_to_proto};
+pub(crate) use self::encode::{Sequence, encode, encode_for_queue, unsealed};
+pub(crate) use self::errors::{invalid_batch, propose_error, read_error};
 pub(crate) use self::placement::{key_placement, partition_of};
-pub(crate) use self::write::{Sequence, append, encode, encode_for_queue, unsealed};
+pub(crate) use self::position::{
+    append_time_at, complete_from, epoch_end, find_readable_time, find_time, resolve, visible_end,
+    wait_until_readable,
+};
+pub(crate) use self::read::{Batches, LogReader, batch_at, is_visible};
+pub(crate) use self::serving::{Need, Serving, fresh_view, led_partition, serving};
+pub(crate) use self::write::write;

@@ -1,56 +1,16 @@
-//! Finds a position in a partition that this broker leads: confirms the leadership, then resolves
-//! an offset, a time, or the start or end of the log.
-
-use std::sync::Arc;
+//! Finds a position in a partition's log: an offset, a time, an epoch, or its start or end.
 
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, OffsetBound};
 use tidelog_raft::{Partition, Progress, ReadError, Watermarks};
+use tidelog_types::Term;
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{ErrorCode, Offset, RaftGroupId, Timestamp};
+use tidelog_types::{ErrorCode, Offset, Timestamp};
 use tokio::time::timeout;
 
-use crate::cluster::Cluster;
-use crate::cluster::hosted::Replica;
-use crate::produce::propose_error;
+use super::read_error;
+use crate::limits;
 use crate::request::invalid;
-use crate::{Session, limits};
-
-/// Returns the partition if this broker leads it. Fails if the client knows a newer leader epoch
-/// than this broker does.
-pub(crate) fn serving(
-    cluster: &Cluster,
-    group: RaftGroupId,
-    leader_epoch: Option<i32>,
-) -> Result<(Arc<Replica>, Partition), Error> {
-    let (replica, leadership) = cluster.serving(group)?;
-    let deposed = leader_epoch.is_some_and(|known| leadership.term.to_leader_epoch() < known);
-    match replica.partition().cloned() {
-        Some(partition) if !deposed => Ok((replica, partition)),
-        _ => Err(cluster.not_leader(group)),
-    }
-}
-
-/// Returns watermarks that include everything committed before the call. A quorum confirms the
-/// leadership first, so that a deposed leader cannot hide acknowledged records or reject a valid
-/// offset.
-pub(crate) async fn fresh_view(
-    session: &Session,
-    cluster: &Cluster,
-    partition: &Partition,
-) -> Result<Watermarks, Error> {
-    let group = partition.group();
-    let fresh = async {
-        let confirmed = partition.linearize().await;
-        confirmed.map_err(|err| propose_error(session, cluster, group, &err))?;
-        // Read the watermarks from the partition, not from the Raft library (openraft). The library
-        // can be behind: consumers can see records before it learns that their log entry was
-        // applied.
-        Ok(partition.watermarks())
-    };
-    let timed_out = |_| cluster.not_leader(group);
-    timeout(limits::LINEARIZE_TIMEOUT, fresh).await.map_err(timed_out)?
-}
 
 /// The offset at which a read with `isolation` stops.
 pub(crate) fn visible_end(
@@ -105,7 +65,28 @@ pub(crate) async fn find_time(
     time: Timestamp,
 ) -> Result<Option<(Offset, Timestamp)>, Error> {
     wait_until_readable(partition, view.progress.high_watermark).await?;
+    find_readable_time(partition, time).await
+}
+
+/// Like [`find_time`], among the records that are on this replica's disk now.
+pub(crate) async fn find_readable_time(
+    partition: &Partition,
+    time: Timestamp,
+) -> Result<Option<(Offset, Timestamp)>, Error> {
     partition.offset_at(time).await.map_err(|err| read_error(&err))
+}
+
+/// When the record at `offset` was appended. `None` at the end of the log.
+pub(crate) async fn append_time_at(
+    partition: &Partition,
+    offset: Offset,
+) -> Result<Option<Timestamp>, Error> {
+    partition.append_time_at(offset).await.map_err(|err| read_error(&err))
+}
+
+/// The offset after the last record of leader epoch `epoch`. `None` if the log never had records.
+pub(crate) async fn epoch_end(partition: &Partition, epoch: Term) -> Result<Option<Offset>, Error> {
+    partition.term_end(epoch).await.map_err(|err| read_error(&err))
 }
 
 /// The offset from which the log has lost no record to retention, and no tombstone to compaction.
@@ -125,17 +106,4 @@ pub(crate) async fn wait_until_readable(partition: &Partition, end: Offset) -> R
     let message =
         "the leader has not written all committed records to its own disk yet: retry later";
     Err(Error::new(ErrorCode::OffsetNotAvailable, message).with_retry_after(limits::RETRY_AFTER))
-}
-
-/// Converts a failed read into a protocol error.
-pub(crate) fn read_error(err: &ReadError) -> Error {
-    let code = match err {
-        ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        ReadError::Corrupt(_) => ErrorCode::CorruptMessage,
-        _ => ErrorCode::StorageError,
-    };
-    let mut error = Error::new(code, err.to_string());
-    // A retry can succeed, because the broker repairs corruption from the other replicas.
-    error.retriable |= matches!(err, ReadError::Corrupt(_));
-    error
 }

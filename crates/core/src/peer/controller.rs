@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tidelog_proto::v1::controller_service_server::ControllerService;
 use tidelog_proto::v1::{CommandRequest, CommandResponse, Error};
-use tidelog_raft::{CommandError, Metadata};
-use tidelog_state::metadata::{Command, encode_reply};
-use tidelog_types::{BrokerId, ErrorCode, LogIndex};
+use tidelog_raft::CommandError;
+use tidelog_state::metadata::Command;
+use tidelog_types::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::admission;
+use crate::cluster::propose::execute;
 use crate::{Core, invalid};
 
 /// The timeout for a request that is forwarded to the controller.
@@ -64,29 +64,4 @@ fn check_joins_as(caller: BrokerId, command: &Command) -> Result<(), Status> {
             "the caller's certificate names broker {caller}, so it can join only under that id"
         ))),
     }
-}
-
-/// Executes a request on the controller.
-pub(crate) async fn execute(
-    metadata: &Metadata,
-    request: &CommandRequest,
-) -> Result<CommandResponse, CommandError> {
-    let reply = if request.command.is_empty() {
-        metadata.linearize().await?;
-        Bytes::new()
-    } else {
-        let command = Command::decode(&request.command).map_err(|_| CommandError::Unknown)?;
-        let permitted = metadata.view().borrow().permits(&command);
-        let proposed = match permitted {
-            Ok(()) => metadata.propose(&command).await,
-            Err(refusal) => Err(refusal.into()),
-        };
-        match proposed {
-            Ok(outcome) => encode_reply(&Ok(outcome)).into(),
-            Err(CommandError::Refused(refusal)) => encode_reply(&Err(refusal)).into(),
-            Err(other) => return Err(other),
-        }
-    };
-    let applied = metadata.view().borrow().applied().map_or(LogIndex::ZERO, |at| at.index);
-    Ok(CommandResponse { reply, applied: applied.0 })
 }

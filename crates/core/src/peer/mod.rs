@@ -7,11 +7,11 @@
 
 mod activity;
 mod admission;
-pub(crate) mod controller;
+mod controller;
 mod health;
-pub(crate) mod propagation;
+mod propagation;
 mod queues;
-pub(crate) mod transactions;
+mod transactions;
 
 use std::sync::Arc;
 

@@ -1,284 +1,85 @@
-//! Admission of produced batches: checks leadership, reserves memory and validates the batch.
-//!
-//! A batch takes its share of the in-flight budget first, so batches that wait for validation count
-//! against the broker's memory limit. Uncompressed batches are validated on the spot. Compressed
-//! ones are validated on the blocking threads, because decompression can take longer than Raft
-//! heartbeats can wait.
+//! The checks of a produced batch that need other features: its schemas and its transaction.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tidelog_proto::v1::Error;
-use tidelog_state::metadata::ContentRules;
-use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Rules};
-use tidelog_types::transaction::{ProducerIdentity, TransactionNumber};
-use tidelog_types::{
-    ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, TransactionalId, canary, queue,
-};
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout_at};
+use tidelog_types::batch::Batch;
+use tidelog_types::transaction::TransactionNumber;
+use tidelog_types::{RaftGroupId, TransactionalId};
+use tokio::time::Instant;
 
 use super::InTransaction;
-use super::errors::invalid_batch;
 use crate::cluster::Cluster;
-use crate::cluster::hosted::{BatchRules, Replica};
-use crate::limits::budget::Reservation;
-use crate::request::{exhausted, task_failed};
+use crate::partition::{QueuedBatch, Reserved, Writer};
 use crate::schemas::validation;
 use crate::transactions::coordinator::Enlistment;
-use crate::{Session, limits};
+use crate::{Error, Session};
 
-/// A batch that has a memory reservation on the partition's leader, but is not validated yet.
-pub(super) struct Reserved {
-    pub(super) cluster: Arc<Cluster>,
-    pub(super) replica: Arc<Replica>,
-    /// The term in which this broker led when the batch arrived.
-    pub(super) term: Term,
-    /// The memory reserved for the batch, from the partition's in-flight budget and from the
-    /// broker's.
-    pub(super) memory: (Reservation, Reservation),
-    pub(super) deadline: Instant,
+/// A produced batch that has its memory on the partition's leader.
+pub(super) struct Admission {
+    pub(super) reserved: Reserved,
     pub(super) transaction: Option<(TransactionalId, Enlistment)>,
-    /// The producer in the batch's header, which is not verified yet.
-    pub(super) producer: Option<ProducerIdentity>,
-    /// The offset at which the batch must start, if its writer depends on that.
-    pub(super) base_offset: Option<Offset>,
-    /// What the topic requires of the records, unless they are checked already.
-    content: Option<ContentRules>,
-    batch: Bytes,
-    codec: Codec,
-    rules: Rules,
-}
-
-/// The source of a batch.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Writer<'a> {
-    /// A producer, perhaps in a transaction.
-    Producer(Option<InTransaction<'a>>),
-    /// The gate for conditional appends, which has checked the records. It may name the offset at which
-    /// they must start.
-    Gate(Option<Offset>),
 }
 
 /// A batch that is ready to be queued at its partition.
 pub(super) struct Prepared {
-    pub(super) batch: Batch,
+    batch: Batch,
     /// The transaction that the batch may open.
-    pub(super) number: Option<TransactionNumber>,
+    number: Option<TransactionNumber>,
 }
 
-impl Reserved {
-    /// Checks that this broker leads `group` and accepts a batch of this size and codec, and
-    /// reserves memory for it.
+impl Admission {
     pub(super) fn new(
         session: &Session,
         cluster: Arc<Cluster>,
         group: RaftGroupId,
         batch: Bytes,
-        writer: Writer<'_>,
+        transaction: Option<InTransaction<'_>>,
         deadline: Instant,
     ) -> Result<Self, Error> {
-        let transaction = match writer {
-            Writer::Producer(Some(transaction)) => Some(transaction.authorize(session)?),
-            _ => None,
-        };
-        let (replica, leadership) = cluster.serving(group)?;
-        let topic_rules = replica.batch_rules();
-        let (base_offset, content) = match writer {
-            Writer::Gate(base_offset) => (base_offset, None),
-            Writer::Producer(_) if topic_rules.is_versioned => return Err(versioned(&replica)),
-            Writer::Producer(_) => (None, topic_rules.content),
-        };
-        if transaction.is_some() && !topic_rules.is_durable {
-            let message = format!(
-                "topic {} has durability=replicated, but transactions need fsync",
-                replica.topic
-            );
-            return Err(Error::new(ErrorCode::InvalidRecord, message));
-        }
-        let mut rules = rules(session, topic_rules);
-        rules.is_transactional = transaction.is_some();
-        if session.is_broker() && BatchView::new(&batch).is_ok_and(|view| view.is_vouched()) {
-            allow_dead_letters(&mut rules);
-        }
-        if batch.len() > rules.batch_bytes_max {
-            let (bytes, bytes_max) = (batch.len(), rules.batch_bytes_max);
-            return Err(invalid_batch(BatchError::TooLarge { bytes, bytes_max }));
-        }
-        // Ignore a malformed header here. Validation reports it later, after it has verified the
-        // checksum.
-        let info = Info::read(&batch).ok();
-        let codec = info.map_or(Codec::None, |info| info.codec);
-        let producer =
-            info.map(|info| ProducerIdentity::new(info.producer_id, info.producer_epoch));
-        require_feature_level(&cluster, codec)?;
-        let core = &session.core;
-        let share = replica.share.reserve(batch.len());
-        let memory = share.and_then(|share| Some((share, core.in_flight.reserve(batch.len())?)));
-        let memory = memory.ok_or_else(|| {
-            core.counters.produce_throttled.add(1);
-            exhausted(
-                "too many bytes in flight for the broker or this partition \
-             (limits.in_flight_bytes): retry later",
-            )
-        })?;
-        let term = leadership.term;
-        Ok(Self {
-            cluster,
-            replica,
-            term,
-            memory,
-            deadline,
-            transaction,
-            producer,
-            base_offset,
-            content,
-            batch,
-            codec,
-            rules,
-        })
+        let transaction =
+            transaction.map(|transaction| transaction.authorize(session)).transpose()?;
+        let is_transactional = transaction.is_some();
+        let writer = Writer::Producer { is_broker: session.is_broker(), is_transactional };
+        let reserved = Reserved::new(&session.core, cluster, group, batch, writer, deadline)?;
+        Ok(Self { reserved, transaction })
     }
 
     /// Validates the batch, and asks the coordinator if the batch would open a transaction.
     pub(super) async fn prepare(&self, session: &Session) -> Result<Prepared, Error> {
-        let batch = self.validate(session).await?;
-        if let Some(rules) = self.content {
-            let (core, topic) = (&session.core, &self.replica.topic);
-            // Box the future, which would otherwise enlarge that of every compressed batch.
+        let Reserved { cluster, replica, content, deadline, .. } = &self.reserved;
+        let batch = self.reserved.validate(&session.core).await?;
+        if let Some(rules) = *content {
             let records = batch.as_bytes();
-            Box::pin(validation::check(core, &self.cluster, topic, rules, records, self.deadline))
-                .await?;
+            let check = validation::check(
+                &session.core,
+                cluster,
+                &replica.topic,
+                rules,
+                records,
+                *deadline,
+            );
+            // Box the future, which would otherwise enlarge that of every compressed batch.
+            Box::pin(check).await?;
         }
         Ok(Prepared { batch, number: self.enlist(session).await? })
     }
 
-    /// Like [`Reserved::prepare`], but returns `None` if that would have to wait.
+    /// Like [`Admission::prepare`], but returns `None` if that would have to wait.
     pub(super) fn prepare_now(&self) -> Option<Result<Prepared, Error>> {
-        let must_wait =
-            self.is_compressed() || self.content.is_some() || self.opening_producer().is_some();
+        let reserved = &self.reserved;
+        let must_wait = reserved.is_compressed()
+            || reserved.content.is_some()
+            || self.opening_producer().is_some();
         (!must_wait)
-            .then(|| self.validate_uncompressed().map(|batch| Prepared { batch, number: None }))
+            .then(|| reserved.validate_uncompressed().map(|batch| Prepared { batch, number: None }))
     }
 
-    fn is_compressed(&self) -> bool {
-        self.codec != Codec::None
-    }
-
-    /// Validates an uncompressed batch on the calling thread.
-    fn validate_uncompressed(&self) -> Result<Batch, Error> {
-        assert!(!self.is_compressed(), "async workers never decompress");
-        batch::validate(self.batch.clone(), &self.rules).map_err(invalid_batch)
-    }
-
-    /// Validates the batch, whether it is compressed or not. Fails if a compressed batch is not
-    /// validated by the produce request's deadline.
-    async fn validate(&self, session: &Session) -> Result<Batch, Error> {
-        if !self.is_compressed() {
-            return self.validate_uncompressed();
-        }
-        timeout_at(self.deadline, self.validate_compressed(session)).await.unwrap_or_else(|_| {
-            let message = "the batch timed out while it waited to be decompressed and validated";
-            Err(Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false))
-        })
-    }
-
-    /// Validates a compressed batch, in up to two attempts. The first attempt allows only a small
-    /// decompressed size, which is enough for nearly all batches, so several can run concurrently.
-    /// A batch that exceeds that size is validated again with the full size limit. To bound memory,
-    /// only one such second attempt runs at a time.
-    async fn validate_compressed(&self, session: &Session) -> Result<Batch, Error> {
-        let mut small = self.rules;
-        small.decompressed_bytes_max = limits::SMALL_BATCH_BYTES_MAX;
-        let validated =
-            match self.validate_in(session, &session.core.validation_slots, small).await? {
-                Err(BatchError::TooLarge { .. }) => {
-                    self.validate_in(session, &session.core.decompression_slots, self.rules).await?
-                }
-                validated => validated,
-            };
-        validated.map_err(|err| match err {
-            // The compressed size was checked earlier, so it is the decompressed size that is too
-            // large.
-            BatchError::TooLarge { bytes_max, .. } => Error::new(
-                ErrorCode::MessageTooLarge,
-                format!(
-                    "the batch decompresses to more than {bytes_max} bytes: send smaller batches"
-                ),
-            ),
-            err => invalid_batch(err),
-        })
-    }
-
-    async fn validate_in(
-        &self,
+    pub(super) fn enqueue(
+        self,
         session: &Session,
-        slots: &Arc<Semaphore>,
-        rules: Rules,
-    ) -> Result<Result<Batch, BatchError>, Error> {
-        let slot = Arc::clone(slots).acquire_owned().await;
-        let batch = self.batch.clone();
-        let validated = session.core.env.blocking(move || {
-            // This closure keeps running even if the caller is cancelled. Move the semaphore permit
-            // into it, so that the permit is held until validation ends.
-            let _slot = slot;
-            batch::validate(batch, &rules)
-        });
-        validated.await.map_err(task_failed)
+        prepared: Prepared,
+    ) -> Result<QueuedBatch, Error> {
+        QueuedBatch::enqueue(&session.core, self.reserved, prepared.batch, prepared.number)
     }
-}
-
-fn versioned(replica: &Replica) -> Error {
-    let message = format!(
-        "topic {} has key.versions, so producers cannot write to it: use KeyService.Append or \
-         `tidelog key append`",
-        replica.topic
-    );
-    Error::new(ErrorCode::InvalidRecord, message)
-}
-
-/// Builds the rules for validating a batch. In a compacted topic, the decompressed size is limited
-/// to what compaction can handle. In other topics, it is limited to what a consumer with default
-/// settings can handle.
-fn rules(session: &Session, topic: BatchRules) -> Rules {
-    let BatchRules { batch_bytes_max, needs_keys, .. } = topic;
-    let decompressed_bytes_max = if needs_keys {
-        limits::COMPACTED_DECOMPRESSED_BYTES_MAX
-    } else {
-        limits::DECOMPRESSED_BYTES_MAX
-    };
-    let mut rules = Rules::new(batch_bytes_max, decompressed_bytes_max);
-    rules.needs_keys = needs_keys;
-    rules.placement = topic.placement.filter(|_| !canary!(MisplacedKeyAccepted));
-    if topic.is_for_queues {
-        rules.record_bytes_max = queue::RECORD_BYTES_MAX - queue::DEAD_LETTER_HEADER_BYTES;
-    }
-    // Most topics have no timestamp rules, so read the clock only when one needs it.
-    let now = || session.core.now();
-    rules.log_append_time = topic.log_append_time.then(now);
-    if let Some(ms) = topic.timestamp_before_max_ms {
-        rules.timestamp_min = Timestamp(now().0.saturating_sub(ms));
-    }
-    if let Some(ms) = topic.timestamp_after_max_ms {
-        rules.timestamp_max = Timestamp(now().0.saturating_add(ms));
-    }
-    rules
-}
-
-/// Makes room for the headers of a dead letter, in a batch that a broker has built for a queue.
-fn allow_dead_letters(rules: &mut Rules) {
-    let added = queue::DEAD_LETTER_HEADER_BYTES;
-    rules.may_be_vouched = true;
-    rules.batch_bytes_max = (rules.batch_bytes_max + added).min(limits::BATCH_BYTES_MAX);
-    rules.record_bytes_max = rules.record_bytes_max.saturating_add(added);
-}
-
-/// Rejects gzip and snappy batches until the cluster's feature level allows them. Older brokers
-/// replicate such batches but cannot decompress them, so they could neither compact them nor serve
-/// their records to `FetchRecords` or `Subscribe`.
-fn require_feature_level(cluster: &Cluster, codec: Codec) -> Result<(), Error> {
-    if !matches!(codec, Codec::Gzip | Codec::Snappy) {
-        return Ok(());
-    }
-    let required = cluster.machine().require(FeatureLevel::CODECS, codec.name());
-    required.map_err(|rejection| Error::new(ErrorCode::UnsupportedCompression, rejection.message))
 }

@@ -13,8 +13,8 @@ use tidelog_proto::v1::Error;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::QueuedBatch;
-use super::admission::Reserved;
+use super::admission::Admission;
+use crate::partition::QueuedBatch;
 use crate::request::task_failed;
 use crate::{Session, limits};
 
@@ -50,19 +50,19 @@ impl Validations {
     pub(super) fn admit(
         &mut self,
         session: &Session,
-        reserved: Reserved,
+        admission: Admission,
     ) -> Result<Admitted, Error> {
         if self.tasks.is_empty()
-            && let Some(prepared) = reserved.prepare_now()
+            && let Some(prepared) = admission.prepare_now()
         {
-            return QueuedBatch::enqueue(session, reserved, prepared?).map(Admitted::Now);
+            return admission.enqueue(session, prepared?).map(Admitted::Now);
         }
         let (done, newest_done) = oneshot::channel();
         let previous_done = self.newest_done.replace(newest_done);
         let (result, later) = oneshot::channel();
         let session = session.clone();
         self.tasks.push(tokio::spawn(async move {
-            let validated = reserved.prepare(&session).await;
+            let validated = admission.prepare(&session).await;
             // Wait for the previous batch's task even if this batch is invalid. The next batch
             // waits only for this task, so finishing early would let it overtake the previous
             // batch.
@@ -71,8 +71,7 @@ impl Validations {
                 // expected.
                 let _ = previous_done.await;
             }
-            let queued =
-                validated.and_then(|batch| QueuedBatch::enqueue(&session, reserved, batch));
+            let queued = validated.and_then(|batch| admission.enqueue(&session, batch));
             drop(done);
             // Ignore a failed send: the produce stream that waited for this result has ended.
             let _ = result.send(queued);

@@ -1,4 +1,4 @@
-//! Writes to a partition from any broker: encodes records, and forwards them to the leader.
+//! `ProduceRecords`, for clients that cannot encode batches. Any broker accepts it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,20 +10,29 @@ use tidelog_proto::v1::{
     Error, ProduceRecordsRequest, ProduceRecordsResponse, ProduceRecordsResult, Record,
 };
 use tidelog_state::metadata::Topic;
+use tidelog_types::ErrorCode;
 use tidelog_types::batch::Codec;
 use tidelog_types::user::QuotaKey;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::{InTransaction, deadline, invalid_batch};
+use super::{InTransaction, deadline};
 use crate::auth::Operation;
-use crate::calls::Class;
-use crate::cluster::route::{RETRY_DELAY, may_retry, remote_leader};
+use crate::cluster::route::{Policy, Repeat, is_temporary};
 use crate::cluster::{Cluster, unknown_topic};
-use crate::partition::{self, Sequence};
+use crate::partition::{self, Sequence, invalid_batch};
 use crate::request::{at_most, invalid};
+use crate::security::call_limits::Class;
 use crate::security::permit::{Permit, Route};
 use crate::transactions::authorized_id;
 use crate::{Session, limits};
+
+/// The client decides whether to repeat a write whose outcome is unknown.
+const TO_LEADER: Policy<'static> = Policy {
+    repeat: Repeat::Never,
+    attempt_timeout: None,
+    is_transient: &is_temporary,
+    no_response: ErrorCode::RequestTimedOut,
+};
 
 pub(crate) async fn produce(
     session: &Session,
@@ -137,11 +146,6 @@ async fn write(
     };
     let batch = batch.map_err(invalid_batch)?;
     let group = cluster.find(&request.topic, partition, "")?;
-    loop {
-        let to = (group, remote_leader(session, cluster, group));
-        match partition::append(session, cluster, to, batch.clone(), transaction, until).await {
-            Err(error) if may_retry(session, &error, until) => sleep(RETRY_DELAY).await,
-            other => return other.map_err(|error| session.locate(error)),
-        }
-    }
+    let call = session.leader_call(cluster, group, TO_LEADER, until);
+    super::write(session, call, &batch, transaction).await.map_err(|error| session.locate(error))
 }

@@ -4,7 +4,7 @@ use tidelog_state::transaction::Participant;
 use tidelog_types::transaction::{ProducerIdentity, TransactionNumber};
 use tidelog_types::{ErrorCode, TransactionalId};
 
-use super::admission::Reserved;
+use super::admission::Admission;
 use crate::auth::Operation;
 use crate::transactions::authorized_id;
 use crate::transactions::coordinator::{Enlistment, enlist};
@@ -41,11 +41,11 @@ impl<'a> InTransaction<'a> {
     }
 }
 
-impl Reserved {
+impl Admission {
     /// The batch's producer, if the batch would open a transaction in the partition.
     pub(super) fn opening_producer(&self) -> Option<ProducerIdentity> {
-        let producer = self.producer.filter(|_| self.transaction.is_some())?;
-        let transactions = self.replica.partition()?.transactions();
+        let producer = self.reserved.producer.filter(|_| self.transaction.is_some())?;
+        let transactions = self.reserved.replica.partition()?.transactions();
         let is_open =
             transactions.open().get(&producer.id).is_some_and(|it| it.epoch == producer.epoch);
         (!is_open).then_some(producer)
@@ -60,10 +60,16 @@ impl Reserved {
         else {
             return Ok(None);
         };
-        let participant = Participant::Partition(self.replica.group);
+        let participant = Participant::Partition(self.reserved.replica.group);
         // Box the future, which would otherwise enlarge that of every compressed batch.
-        let enlisted =
-            Box::pin(enlist(&session.core, id, producer, &participant, *enlistment, self.deadline));
+        let enlisted = Box::pin(enlist(
+            &session.core,
+            id,
+            producer,
+            &participant,
+            *enlistment,
+            self.reserved.deadline,
+        ));
         enlisted.await.map(Some).map_err(|error| match error.error_code() {
             // Only the coordinator tells a producer to stop, when the producer tries to abort.
             Ok(ErrorCode::ProducerFenced) => {

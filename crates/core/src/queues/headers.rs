@@ -1,11 +1,10 @@
 //! Reads and writes the record headers that queues use.
 
-use std::str::FromStr;
-
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tidelog_proto::v1::{Record, RecordHeader};
 use tidelog_types::queue::{self, MADE_UP_ID_PREFIX};
+
+use crate::partition::headers::header;
 
 /// The header with the exchange that a record was published to.
 pub const EXCHANGE: &str = "amqp.exchange";
@@ -41,32 +40,6 @@ pub struct Death {
 #[must_use]
 pub fn deaths(record: &Record) -> Vec<Death> {
     header(record, HISTORY).and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default()
-}
-
-/// The value of the last header called `name`.
-#[must_use]
-pub fn header<'a>(record: &'a Record, name: &str) -> Option<&'a Bytes> {
-    record.headers.iter().rfind(|header| header.name == name)?.value.as_ref()
-}
-
-/// Like [`header`], if the value is text.
-#[must_use]
-pub fn text_header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
-    std::str::from_utf8(header(record, name)?).ok()
-}
-
-pub(crate) fn number_header<T: FromStr>(record: &Record, name: &str) -> Option<T> {
-    text_header(record, name)?.parse().ok()
-}
-
-/// Replaces all headers called `name` with one.
-pub fn set_header(record: &mut Record, name: &str, value: impl Into<Bytes>) {
-    record.headers.retain(|header| header.name != name);
-    record.headers.push(RecordHeader { name: name.to_owned(), value: Some(value.into()) });
-}
-
-pub(crate) fn remove_header(record: &mut Record, name: &str) {
-    record.headers.retain(|header| header.name != name);
 }
 
 /// The id for a record that has none, made from a random text.

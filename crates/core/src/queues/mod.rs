@@ -41,12 +41,8 @@ pub use self::calls::{
     Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues,
     Redriven, share_groups,
 };
-pub use self::headers::{
-    Death, EXCHANGE, ROUTING_KEY, deaths, header, is_made_up, set_header, text_header,
-};
-pub(crate) use self::headers::{
-    digest, made_up_id, number_header, remove_header, without_dead_letter_headers,
-};
+pub use self::headers::{Death, EXCHANGE, ROUTING_KEY, deaths, is_made_up};
+pub(crate) use self::headers::{digest, made_up_id, without_dead_letter_headers};
 pub(crate) use self::names::{exchange_resource, group_name, topic_name};
 pub(crate) use self::owners::{OwnerGuard, delete_orphans};
 pub use self::relay::credit::Credit;
@@ -54,13 +50,13 @@ pub use self::relay::holder::{Held, Holder};
 pub use self::relay::receive::ReceiveOptions;
 use crate::Error;
 use crate::counters::{Counter, Gauge};
+pub use crate::partition::headers::{header, set_header, text_header};
 use crate::tasks::Tasks;
 
 /// The queue state of one broker.
 #[derive(Debug, Default)]
 pub(crate) struct QueueRuntime {
     dispatchers: Tasks<RaftGroupId, leader::Job>,
-    gates: Tasks<RaftGroupId, leader::dedup::Append>,
     publishers: Tasks<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
     /// The connections that may own exclusive queues.
     owners: Mutex<BTreeSet<u64>>,

@@ -13,9 +13,9 @@ use super::change::{Outcome, check_writable};
 use super::read::{existing_versions, version, versions};
 use super::{Deleted, Problem, Registry, RegistryError, Response, Version, parsed};
 use crate::auth::{Operation, Resource};
-use crate::calls::Class;
 use crate::limits;
 use crate::security::audit::changes::Change;
+use crate::security::call_limits::Class;
 
 /// The most incompatibilities that are reported.
 const REASONS_MAX: usize = 10;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::ParsedSchemas;
 use crate::cluster::Cluster;
-use crate::produce::invalid_batch;
+use crate::partition::invalid_batch;
 use crate::request::task_failed;
 use crate::{Core, Error, limits};
 

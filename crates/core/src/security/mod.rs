@@ -27,6 +27,7 @@
 
 pub(crate) mod audit;
 mod authenticator;
+pub(crate) mod call_limits;
 pub(crate) mod calls;
 pub(crate) mod denials;
 pub(crate) mod login;
@@ -34,6 +35,7 @@ pub(crate) mod oidc;
 mod passwords;
 pub(crate) mod permit;
 pub(crate) mod policy;
+pub(crate) mod propagation;
 pub(crate) mod quotas;
 pub(crate) mod revocation;
 mod throttle;

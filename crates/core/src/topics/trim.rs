@@ -10,8 +10,8 @@ use tracing::info;
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
-use crate::partition::position::serving;
-use crate::produce::propose_error;
+use crate::partition::led_partition;
+use crate::partition::propose_error;
 use crate::request::{admin_deadline, at_most, invalid};
 use crate::{Session, limits};
 
@@ -61,7 +61,7 @@ impl Session {
                 item.topic
             )));
         }
-        let (_, partition) = serving(cluster, group, None)?;
+        let partition = led_partition(cluster, group)?;
         let (name, number) = (&item.topic, item.partition);
         let before = partition.watermarks().progress;
         let to = match item.before_offset {
@@ -81,7 +81,7 @@ impl Session {
         }
         if to > before.log_start {
             let trimmed = partition.trim(to).await;
-            trimmed.map_err(|err| propose_error(self, cluster, group, &err))?;
+            trimmed.map_err(|err| propose_error(&self.core, cluster, group, &err))?;
             info!(topic = name, partition = number, from = %before.log_start, %to, "trimmed a partition");
         }
         Ok(partition.watermarks().progress.log_start)

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::TryFutureExt;
 use futures_util::future::{join_all, try_join_all};
 use tidelog_proto::v1::{
     DescribeTransactionRequest, DescribeTransactionResponse, ListTransactionsRequest,
@@ -11,7 +12,7 @@ use tidelog_proto::v1::{
 };
 use tidelog_state::transaction::{Participant, Phase, Table, Transaction};
 use tidelog_types::{ErrorCode, FeatureLevel, TransactionalId};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use super::coordinator::LocalTransaction;
 use super::producer::deadline;
@@ -19,14 +20,12 @@ use super::route::route;
 use super::{authorized_id, transactional_id};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
+use crate::cluster::route::Failure;
 use crate::coordinator::{LocalCoordinator, coordinator_ids};
 use crate::{Error, Session, limits};
 
 /// How long another broker may take to list the ids that it coordinates.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The delay before retrying when a coordinator has no reachable leader.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub(crate) async fn describe(
     session: &Session,
@@ -92,14 +91,9 @@ pub(crate) async fn list(
     }
     let (mut request, mut transactions, deadline) = (request, Vec::new(), deadline());
     loop {
-        let mut page = match list_everywhere(&cluster, &request).await {
-            Ok(page) => page,
-            Err(error) if Instant::now() + RETRY_DELAY >= deadline => return Err(error),
-            Err(_) => {
-                sleep(RETRY_DELAY).await;
-                continue;
-            }
-        };
+        let attempt =
+            |_: Option<&Error>| list_everywhere(&cluster, &request).map_err(Failure::Transient);
+        let mut page = cluster.retry(deadline, attempt).await?;
         let is_last = page.len() < limits::LIST_TRANSACTIONS_MAX;
         request.after = page.last().map(|it| it.transactional_id.clone()).unwrap_or_default();
         page.retain(|it| session.may_describe(Resource::TransactionalId(&it.transactional_id)));

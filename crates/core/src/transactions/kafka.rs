@@ -17,10 +17,10 @@ use super::authorized_id;
 use super::coordinator::{Enlistment, LocalTransaction};
 use super::describe::{describe_local, hide_unauthorized, listing};
 use crate::auth::{Operation, Resource};
-use crate::coordinator::{check_pattern, compile_pattern, coordinator_ids};
-use crate::groups::group_name;
-use crate::groups::kafka::live_leader;
-use crate::partition::position::{fresh_view, serving};
+use crate::coordinator::{check_pattern, compile_pattern, coordinator_ids, live_leader};
+use crate::partition::fresh_view;
+use crate::partition::led_partition;
+use crate::request::group_name;
 use crate::{Error, PartitionRef, Session};
 
 type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;
@@ -183,8 +183,8 @@ impl Session {
             self.authorize(Operation::Read, Resource::Topic(at.topic))?;
             let cluster = self.core.cluster()?;
             let group = cluster.find_fresh(at.topic, at.partition, at.topic_id).await?;
-            let partition = serving(&cluster, group, None)?.1;
-            fresh_view(self, &cluster, &partition).await?;
+            let partition = led_partition(&cluster, group)?;
+            fresh_view(&self.core, &cluster, &partition).await?;
             Ok(partition.transactions().open().iter().map(|(id, open)| (*id, *open)).collect())
         })
     }

@@ -3,7 +3,6 @@
 //! An unsafe recovery can make a coordinator forget a transaction, or make a partition lose a marker.
 //! The partition then waits for a marker that no coordinator will send.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_proto::v1::{
@@ -14,6 +13,7 @@ use tidelog_raft::Partition;
 use tidelog_state::partition::OpenTransaction;
 use tidelog_types::transaction::{Marker, ProducerIdentity, TransactionResult};
 use tidelog_types::{ErrorCode, ProducerId, RaftGroupId};
+use tokio::time::Instant;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -21,8 +21,10 @@ use super::describe;
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::cluster::forward::Rpc;
-use crate::partition::position::{fresh_view, serving};
-use crate::produce::propose_error;
+use crate::cluster::route::{Policy, Repeat};
+use crate::partition::append_marker;
+use crate::partition::led_partition;
+use crate::partition::{fresh_view, propose_error};
 use crate::{Error, Session, limits};
 
 /// How long the partition's leader may take.
@@ -35,11 +37,17 @@ pub(crate) async fn list_open(
     session.authorize(Operation::Read, Resource::Topic(&request.topic))?;
     let cluster = session.core.cluster()?;
     let at = cluster.find_fresh(&request.topic, request.partition, "").await?;
-    if let Some(response) = forward(session, &cluster, at, &request).await {
-        return response;
-    }
-    let partition = serving(&cluster, at, None)?.1;
-    fresh_view(session, &cluster, &partition).await?;
+    at_leader(session, &cluster, at, Repeat::Read, &request, || list_here(session, &cluster, at))
+        .await
+}
+
+async fn list_here(
+    session: &Session,
+    cluster: &Cluster,
+    at: RaftGroupId,
+) -> Result<ListOpenTransactionsResponse, Error> {
+    let partition = led_partition(cluster, at)?;
+    fresh_view(&session.core, cluster, &partition).await?;
     let describe = |(id, open): (&ProducerId, &OpenTransaction)| v1::OpenTransaction {
         producer: Some((*id, open.epoch).into()),
         first_offset: open.first.to_wire(),
@@ -57,23 +65,30 @@ pub(crate) async fn abort(
     session.authorize(Operation::Alter, Resource::Cluster)?;
     let cluster = session.core.cluster()?;
     let at = cluster.find_fresh(&request.topic, request.partition, "").await?;
-    if let Some(response) = forward(session, &cluster, at, &request).await {
-        return response;
-    }
-    let (partition, producer) = (serving(&cluster, at, None)?.1, ProducerId(request.producer_id));
-    let open = find_open(session, &cluster, &partition, producer).await?;
+    let local = || abort_here(session, &cluster, at, &request);
+    at_leader(session, &cluster, at, Repeat::Never, &request, local).await
+}
+
+async fn abort_here(
+    session: &Session,
+    cluster: &Cluster,
+    at: RaftGroupId,
+    request: &AbortOrphanedTransactionRequest,
+) -> Result<AbortOrphanedTransactionResponse, Error> {
+    let partition = led_partition(cluster, at)?;
+    let producer = ProducerId(request.producer_id);
+    let open = find_open(session, cluster, &partition, producer).await?;
     check_no_coordinator(session, producer).await?;
     // If a coordinator finished the transaction before it was asked, the marker is here by now.
-    if find_open(session, &cluster, &partition, producer).await?.first != open.first {
+    if find_open(session, cluster, &partition, producer).await?.first != open.first {
         return Err(not_open(producer));
     }
     let marker =
         Marker::new(ProducerIdentity::new(producer, open.epoch), None, TransactionResult::Abort);
     let written =
-        timeout(limits::LINEARIZE_TIMEOUT, partition.append_marker(marker, cluster.node.now()))
-            .await;
+        timeout(limits::LINEARIZE_TIMEOUT, append_marker(cluster, &partition, marker)).await;
     let written = written.map_err(|_| cluster.not_leader(at).with_maybe_written(true))?;
-    written.map_err(|err| propose_error(session, &cluster, at, &err))?;
+    written.map_err(|err| propose_error(&session.core, cluster, at, &err))?;
     let (topic, partition) = (request.topic.as_str(), request.partition);
     warn!(topic, partition, %producer, "orphaned transaction aborted");
     Ok(AbortOrphanedTransactionResponse {})
@@ -85,7 +100,7 @@ async fn find_open(
     partition: &Partition,
     producer: ProducerId,
 ) -> Result<OpenTransaction, Error> {
-    fresh_view(session, cluster, partition).await?;
+    fresh_view(&session.core, cluster, partition).await?;
     partition.transactions().open().get(&producer).copied().ok_or_else(|| not_open(producer))
 }
 
@@ -113,25 +128,20 @@ async fn check_no_coordinator(session: &Session, producer: ProducerId) -> Result
     }
 }
 
-/// Forwards the request if another broker leads the partition.
-async fn forward<R: Rpc>(
+/// Runs `local` if this broker leads the partition, and forwards `request` otherwise.
+async fn at_leader<R: Rpc, F: Future<Output = Result<R::Response, Error>>>(
     session: &Session,
-    cluster: &Arc<Cluster>,
+    cluster: &Cluster,
     at: RaftGroupId,
+    repeat: Repeat,
     request: &R,
-) -> Option<Result<R::Response, Error>> {
-    let (leader, _) =
-        cluster.leader_of(at).filter(|(it, _)| *it != cluster.me && session.may_forward())?;
-    let lost = |reason| {
-        let message = format!("cannot reach the partition's leader: {reason}");
-        Error::new(ErrorCode::LeaderNotAvailable, message).with_maybe_written(true)
-    };
-    Some(
-        cluster
-            .forward(leader.broker, request, LEADER_TIMEOUT)
-            .await
-            .map_err(|err| err.or_else(lost)),
-    )
+    local: impl Fn() -> F,
+) -> Result<R::Response, Error> {
+    let no_response = ErrorCode::LeaderNotAvailable;
+    let is_transient = &|error: &Error| error.error_code() == Ok(ErrorCode::NotLeader);
+    let policy = Policy { repeat, attempt_timeout: None, is_transient, no_response };
+    let call = session.leader_call(cluster, at, policy, Instant::now() + LEADER_TIMEOUT);
+    call.send_or(request, local).await
 }
 
 fn not_open(producer: ProducerId) -> Error {

@@ -1,11 +1,10 @@
-//! `InitTransactions`, `CommitTransactionOffsets`, `EndTransaction` and `AbortTransaction`.
+//! `InitTransactions`, `EndTransaction` and `AbortTransaction`.
 
 use std::time::Duration;
 
 use tidelog_proto::v1::{
-    self, AbortTransactionRequest, AbortTransactionResponse, CommitTransactionOffsetsRequest,
-    CommitTransactionOffsetsResponse, EndTransactionRequest, EndTransactionResponse,
-    InitTransactionsRequest, InitTransactionsResponse,
+    self, AbortTransactionRequest, AbortTransactionResponse, EndTransactionRequest,
+    EndTransactionResponse, InitTransactionsRequest, InitTransactionsResponse,
 };
 use tidelog_state::transaction::{Phase, Protocol};
 use tidelog_types::ErrorCode;
@@ -16,9 +15,9 @@ use tracing::info;
 use super::authorized_id;
 use super::coordinator::LocalTransaction;
 use super::describe::not_found;
-use super::route::{prepare, route};
+use super::route::route;
 use crate::auth::Operation;
-use crate::{Error, Session, groups, invalid, limits};
+use crate::{Error, Session, invalid, limits};
 
 /// The transaction timeout of a producer that sets none, like Kafka's `transaction.timeout.ms`.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
@@ -41,19 +40,6 @@ pub(crate) async fn init(
         Ok(InitTransactionsResponse { producer: Some(it.init(held, token, timeout).await?.into()) })
     };
     route(session, &id, &request, deadline(), local).await
-}
-
-pub(crate) async fn commit_offsets(
-    session: &Session,
-    request: CommitTransactionOffsetsRequest,
-) -> Result<CommitTransactionOffsetsResponse, Error> {
-    authorized_id(session, Operation::Write, &request.transactional_id)?;
-    identity(request.producer)?;
-    if request.commit.is_none() {
-        return Err(invalid("`commit` is missing: set the group and its offsets"));
-    }
-    prepare(&session.core, deadline()).await?;
-    groups::to_coordinator(session, request).await
 }
 
 pub(crate) async fn end(

@@ -29,7 +29,7 @@ use tracing::{info, warn};
 pub(crate) use rows::describe_configs;
 
 use crate::environment::Environment;
-use crate::maps::{Map, MemoryMap, Put};
+use crate::maps::{Map, MemoryMap, OpenMap};
 
 const FORMAT: u32 = 1;
 const META: &[u8] = b"meta";

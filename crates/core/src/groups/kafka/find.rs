@@ -1,26 +1,25 @@
 //! Tells a Kafka client which broker leads the coordinator of its group or transactional id.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tidelog_types::{BrokerId, ErrorCode, FeatureLevel, RaftGroupId};
-use tokio::time::{Instant, sleep};
+use tidelog_types::{BrokerId, ErrorCode, FeatureLevel};
+use tokio::time::Instant;
 
 use crate::auth::{Operation, Resource};
+use crate::cluster::route::Failure;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, rejected};
-use crate::coordinator::create_coordinators;
-use crate::groups::group_name;
-use crate::network::Endpoint;
+use crate::coordinator::{create_coordinators, live_leader};
+use crate::endpoint::Endpoint;
+use crate::request::group_name;
 use crate::transactions::authorized_id;
 use crate::{Error, Session};
 
 /// How long a FindCoordinator request waits for the coordinator to elect a leader. Waiting is
 /// usually faster than failing, after which the client would back off before it retries.
 const ELECTION_WAIT: Duration = Duration::from_secs(1);
-
-/// The delay before looking for a leader again.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The broker that leads a group's coordinator, and the address of its Kafka listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,13 +88,11 @@ async fn find(
         let message = format!("the coordinator of {id} {reason}");
         Error::new(ErrorCode::CoordinatorNotAvailable, message)
     };
-    let broker = loop {
-        match cluster.coordinator_for(id).and_then(|id| live_leader(&cluster, id)) {
-            Some(broker) => break broker,
-            None if Instant::now() >= deadline => return Err(unavailable("has no leader")),
-            None => sleep(RETRY_DELAY).await,
-        }
+    let look = |_: Option<&Error>| {
+        let leader = cluster.coordinator_for(id).and_then(|id| live_leader(&cluster, id));
+        ready(leader.ok_or_else(|| Failure::Transient(unavailable("has no leader"))))
     };
+    let broker = cluster.retry(deadline, look).await?;
     let machine = cluster.machine();
     let address = machine.broker(broker).and_then(|it| it.address(Endpoint::Kafka.as_str()));
     let address = address.ok_or_else(|| {
@@ -120,15 +117,4 @@ async fn prepare(session: &Session, kind: CoordinatorKind) -> Prepared {
     let created = create_coordinators(&session.core, &cluster, deadline).await;
     created.map_err(|err| Error::new(ErrorCode::CoordinatorNotAvailable, err.message))?;
     Ok((cluster, Instant::now() + ELECTION_WAIT))
-}
-
-/// The broker that leads the coordinator. Returns `None` if the leader is unknown or unreachable,
-/// or if this broker is the leader but is not ready to serve yet.
-pub(crate) fn live_leader(cluster: &Arc<Cluster>, coordinator: RaftGroupId) -> Option<BrokerId> {
-    if cluster.led_coordinator(coordinator).is_some() {
-        return Some(cluster.me.broker);
-    }
-    let (leader, _) = cluster.leader_of(coordinator)?;
-    (leader != cluster.me && cluster.live_brokers().contains(&leader.broker))
-        .then_some(leader.broker)
 }

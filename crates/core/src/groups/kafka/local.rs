@@ -10,8 +10,9 @@ use tokio::time::{sleep, timeout};
 use super::truncate;
 use crate::auth::{Operation, Resource};
 use crate::coordinator::{LocalCoordinator, not_coordinator};
+use crate::groups::command_error;
 use crate::groups::coordinator::KafkaMemory;
-use crate::groups::{command_error, group_name};
+use crate::request::group_name;
 use crate::{Error, Session, invalid};
 
 /// How long a request waits for the coordinator's quorum, like Kafka's `offsets.commit.timeout.ms`.

@@ -32,7 +32,6 @@ pub use consumer::{ConsumerAssignment, ConsumerHeartbeat};
 pub use describe::{
     GroupDescription, GroupKind, GroupState, GroupSummary, MemberDescription, TopicPartitions,
 };
-pub(crate) use find::live_leader;
 pub use find::{CoordinatorAddress, CoordinatorKind};
 pub use join::{ClassicJoin, Generation, GenerationMember, JoinOutcome};
 pub use offsets::{ByTopic, KafkaOffset};

@@ -21,12 +21,11 @@ use tidelog_proto::v1::{Error, OffsetBound, SubscribeOpen, SubscribeRequest, Sub
 use tidelog_types::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 
-use super::group_name;
 use crate::Session;
 use crate::auth::{Operation, Resource};
-use crate::calls::Class;
 use crate::limits::budget::Reservation;
-use crate::request::{invalid, isolation};
+use crate::request::{group_name, invalid, isolation};
+use crate::security::call_limits::Class;
 use task::Subscriber;
 
 /// The maximum number of a subscription's responses that may wait for HTTP/2 to send them.

@@ -13,9 +13,8 @@ use super::saved::{SavedExchange, SavedQueue};
 use super::{Access, NewQueue, QueueHandle};
 use crate::auth::{self, Resource};
 use crate::cluster::rejected;
-use crate::groups::group_name;
 use crate::queues::{Binding, Destination, Exchange, Queue, Start, exchange_resource};
-use crate::request::at_most;
+use crate::request::{at_most, group_name};
 use crate::security::audit::changes::Change;
 use crate::{Error, Session, invalid};
 

@@ -14,9 +14,9 @@ use super::declare::check_name;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
 use crate::config::AuthorizationMode;
+use crate::partition::headers::text_header;
 use crate::queues::{
     Binding, Destination, Exchange, QualifiedName, Queue, ROUTING_KEY, exchange_resource,
-    text_header,
 };
 use crate::security::audit::changes::Change;
 use crate::security::permit::Route;

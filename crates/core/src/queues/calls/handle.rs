@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{Access, Queues, Response};
-use crate::calls::Class;
 use crate::config::AuthorizationMode;
 use crate::queues::relay::publisher::publish;
 use crate::queues::relay::receive::receive;
@@ -24,6 +23,7 @@ use crate::queues::relay::{Target, incoming, settle};
 use crate::queues::{Action, Queue, ReceiveOptions, SettleOutcome};
 use crate::request::{at_most, invalid};
 use crate::security::audit::changes::Change;
+use crate::security::call_limits::Class;
 use crate::security::permit::{Permit, Route};
 use crate::{Error, limits};
 

@@ -3,12 +3,12 @@
 //! A queue's permissions are those of its topic and its group. An exchange's are those of the topic
 //! `exchange.NAME`, which need not exist.
 
-pub(super) mod backup;
+pub(crate) mod backup;
 mod consumer;
 mod declare;
 mod exchanges;
 mod handle;
-pub(super) mod native;
+pub(crate) mod native;
 mod redrive;
 mod saved;
 pub mod share_groups;
@@ -29,11 +29,11 @@ pub use self::handle::{PendingSend, QueueHandle};
 pub use self::redrive::Redriven;
 use super::{OwnerGuard, QualifiedName, Queue, group_name, topic_name};
 use crate::auth::{Operation, Resource};
-use crate::calls::Class;
 use crate::cluster::rejected;
 use crate::limits::{self, Backoff};
-use crate::peer::propagation;
 use crate::security::audit::changes::Change;
+use crate::security::call_limits::Class;
+use crate::security::propagation;
 use crate::{Error, Session};
 
 type Response<'a, T> = BoxFuture<'a, Result<T, Error>>;

@@ -9,13 +9,14 @@ use tidelog_types::queue::{ID, RECORDS_PER_CALL_MAX};
 use tidelog_types::{ErrorCode, Timestamp, TopicName};
 
 use super::{Access, NewQueue, QueueHandle, Redriven};
-use crate::calls::Class;
+use crate::partition::headers::{header, set_header};
 use crate::queues::relay::settle::outcome_to_proto;
 use crate::queues::{
-    Action, DeadLetterTarget, QualifiedName, QueueSettings, ReceiveOptions, Start, header,
-    made_up_id, set_header, topic_name,
+    Action, DeadLetterTarget, QualifiedName, QueueSettings, ReceiveOptions, Start, made_up_id,
+    topic_name,
 };
 use crate::request::{at_most, invalid, size, time};
+use crate::security::call_limits::Class;
 use crate::security::permit::Route;
 use crate::{Error, Session, limits};
 

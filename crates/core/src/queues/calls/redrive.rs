@@ -15,9 +15,9 @@ use tidelog_types::queue::{self, RECORDS_PER_CALL_MAX};
 use tracing::info;
 
 use super::{Access, QueueHandle, Response};
+use crate::partition::headers::{number_header, text_header};
 use crate::queues::{
-    Action, Held, QualifiedName, ReceiveOptions, digest, number_header, text_header,
-    without_dead_letter_headers,
+    Action, Held, QualifiedName, ReceiveOptions, digest, without_dead_letter_headers,
 };
 use crate::security::audit::changes::Change;
 use crate::security::permit::Route;

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tidelog_proto::v1::{BoundaryTransaction, QueueBoundary};
-use tidelog_raft::ReadPause;
 use tidelog_state::queue::Boundary;
 use tidelog_types::batch::BatchKind;
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{FeatureLevel, Offset, ProducerId};
 
 use super::Context;
 use crate::Error;
-use crate::partition::position::{read_error, wait_until_readable};
+use crate::partition::{LogReader, append_time_at};
+use crate::partition::{read_error, wait_until_readable};
 use crate::queues::{Queue, interrupted};
 
 /// About how much of the log before an offset is searched for open transactions.
@@ -74,9 +75,7 @@ impl Context {
         let bytes_per_offset = self.partition.log_bytes() / offsets.max(1);
         let distance_max = SEARCH_BYTES_MAX / bytes_per_offset.max(1);
         let earliest = Offset(offset.0.saturating_sub(distance_max)).max(progress.log_start);
-        let time_of = async |offset| {
-            self.partition.append_time_at(offset).await.map_err(|err| read_error(&err))
-        };
+        let time_of = |offset| append_time_at(&self.partition, offset);
         let duration_max = self.core.config.transactions.timeout_max.0 + MARKER_DELAY_MAX;
         let since = time_of(offset).await?.map(|time| time.saturating_sub(duration_max));
         let mut distance = 1_024;
@@ -97,10 +96,9 @@ impl Context {
         end: Offset,
     ) -> Result<BTreeMap<ProducerId, Offset>, Error> {
         let mut open = BTreeMap::new();
+        let mut reader = LogReader::new(self.partition.clone(), Isolation::ReadUncommitted);
         while next < end {
-            let read =
-                self.partition.read_shared(&mut ReadPause::default(), next, READ_BYTES).await;
-            let batches = read.map_err(|err| read_error(&err))?;
+            let batches = reader.read(&self.core, next, READ_BYTES).await?.batches;
             next = batches.last().ok_or_else(interrupted)?.next_offset();
             for batch in batches.iter().filter(|batch| batch.base_offset() < end) {
                 match batch.kind() {

@@ -15,11 +15,11 @@ use tidelog_types::{ErrorCode, Offset, PartitionId, Timestamp, queue};
 use super::Context;
 use crate::auth::{Operation, Resource};
 use crate::config::AuthorizationMode;
+use crate::partition::headers::{number_header, set_header, text_header};
 use crate::queues::headers::HISTORY;
 use crate::queues::relay::publisher::{Published, publish};
 use crate::queues::{
-    DeadLetterTarget, Death, EXCHANGE, Queue, QueueId, ROUTING_KEY, deaths, deleted, number_header,
-    set_header, text_header, topic_name,
+    DeadLetterTarget, Death, EXCHANGE, Queue, QueueId, ROUTING_KEY, deaths, deleted, topic_name,
 };
 use crate::security::permit::{Permit, Route};
 use crate::{Error, invalid};

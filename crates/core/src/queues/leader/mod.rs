@@ -16,14 +16,13 @@
 //! | `dying` | hands dying records to `dead_letters`, sets aside those that fail, and revives them |
 //! | `dead_letters` | builds, routes and writes dead letters |
 //! | `dedup` | appends only the records whose ids are new |
-//! | `unstable_ids` | the ids that the index cannot reach behind an open transaction |
 
 mod active;
 mod boundary;
 mod consumers;
 mod cursor;
 mod dead_letters;
-pub(super) mod dedup;
+mod dedup;
 mod dispatcher;
 mod dying;
 mod leasing;
@@ -32,7 +31,6 @@ mod progress;
 mod records;
 mod stored;
 mod tally;
-mod unstable_ids;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +45,7 @@ use tokio::time::timeout;
 pub(crate) use self::progress::{ProgressBoard, QueueStatus};
 use super::{Queue, QueueId, deleted, interrupted};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
-use crate::partition::position::serving;
+use crate::partition::led_partition;
 use crate::{Core, Error, invalid};
 
 /// How often the broker restarts the dispatchers that have ended, if no call or metadata change
@@ -120,7 +118,6 @@ pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
         }
         core.queues.dispatchers.retain(|_| true);
         core.queues.publishers.retain(|(queue, _)| queues.get(*queue).is_some());
-        core.queues.gates.retain(|group| queues.on_topic(group.topic).next().is_some());
         if let Ok(Err(_)) = timeout(SUPERVISION_INTERVAL, metadata.changed()).await {
             return;
         }
@@ -129,7 +126,7 @@ pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
 
 impl Context {
     fn of(core: &Arc<Core>, cluster: &Arc<Cluster>, group: RaftGroupId) -> Result<Self, Error> {
-        let (_, partition) = serving(cluster, group, None)?;
+        let partition = led_partition(cluster, group)?;
         Ok(Self { core: Arc::clone(core), cluster: Arc::clone(cluster), partition })
     }
 

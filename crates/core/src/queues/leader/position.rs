@@ -12,7 +12,7 @@ use tidelog_types::{Offset, Timestamp};
 use super::Context;
 use super::active::ActiveQueue;
 use super::records::Next;
-use crate::partition::position::resolve;
+use crate::partition::resolve;
 use crate::queues::{Queue, Start};
 use crate::{Error, invalid};
 

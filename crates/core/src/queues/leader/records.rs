@@ -2,20 +2,18 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tidelog_raft::ReadPause;
 use tidelog_state::queue::Backlog;
-use tidelog_types::batch::{BatchKind, SharedBatch};
-use tidelog_types::transaction::AbortedSet;
+use tidelog_types::batch::SharedBatch;
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, Offset};
 use tokio::time::Instant;
 
 use super::Context;
 use super::stored::{Decoder, Stored};
 use crate::partition::key_placement;
-use crate::partition::position::read_error;
+use crate::partition::{self, Batches, LogReader, is_visible};
 use crate::{Error, Reservation};
 
 /// How many bytes are read from the log at a time.
@@ -144,34 +142,20 @@ impl Records {
     }
 
     async fn read(&mut self, cx: &Context, start: Offset) -> Result<Option<Chunk>, Error> {
-        let (partition, view) = (&cx.partition, cx.partition.watermarks());
-        let stable =
-            if self.read_committed { partition.last_stable_offset(&view) } else { view.readable };
+        let isolation =
+            if self.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
+        let mut reader = LogReader::new(cx.partition.clone(), isolation);
+        let view = cx.partition.watermarks();
+        reader.refresh(&view);
         self.exhausted_at = Some(view.readable);
-        if start >= stable.min(view.readable) {
+        if start >= reader.end(&view) {
             return Ok(None);
         }
-        let read = partition.read_shared(&mut ReadPause::default(), start, CHUNK_BYTES).await;
-        let mut batches = read.map_err(|err| read_error(&err))?;
-        batches.retain(|batch| batch.next_offset() <= stable);
+        let Batches { mut batches, aborted } = reader.read(&cx.core, start, CHUNK_BYTES).await?;
         let Some(end) = batches.last().map(SharedBatch::next_offset) else { return Ok(None) };
         self.exhausted_at = None;
-        let mut blanks = Vec::new();
-        let aborted = match self.read_committed {
-            true => partition.aborted_among(&batches).await.map_err(|err| read_error(&err))?,
-            false => AbortedSet::default(),
-        };
-        batches.retain(|batch| {
-            let has_records = match batch.kind() {
-                BatchKind::Plain => true,
-                BatchKind::Transactional => {
-                    !aborted.contains(batch.producer_id(), batch.base_offset())
-                }
-                _ => false,
-            };
-            blanks.extend((!has_records).then(|| batch.base_offset()..batch.next_offset()));
-            has_records
-        });
+        let hidden = batches.extract_if(.., |batch| !is_visible(batch, &aborted));
+        let blanks = hidden.map(|batch| batch.base_offset()..batch.next_offset()).collect();
         let (records, end) = self.decode(cx, batches, start..end).await?;
         let mut memory = cx.core.fetched.empty();
         memory.resize(records.iter().map(Stored::memory_bytes).sum());
@@ -179,7 +163,7 @@ impl Records {
     }
 
     /// Decodes the records in `range`, and returns them with the offset up to which they are
-    /// complete. Decompression runs on a blocking thread, so that it cannot delay heartbeats.
+    /// complete.
     async fn decode(
         &self,
         cx: &Context,
@@ -194,15 +178,7 @@ impl Records {
             placement: topic.and_then(|topic| key_placement(topic, group.partition)),
             bytes_max: CACHE_BYTES_MAX,
         };
-        if !batches.iter().any(SharedBatch::is_compressed) {
-            return Ok(decoder.decode(batches, range));
-        }
-        let slot = Arc::clone(&cx.core.decompression_slots).acquire_owned().await;
-        let decoded = cx.core.env.blocking(move || {
-            let _slot = slot;
-            decoder.decode(batches, range)
-        });
-        decoded.await.map_err(|err| Error::new(ErrorCode::StorageError, err.to_string()))
+        partition::decode(&cx.core, batches, move |batches| decoder.decode(batches, range)).await
     }
 }
 

@@ -12,7 +12,7 @@ use tidelog_types::partitioner::{KeyPlacement, murmur2};
 use tidelog_types::{Offset, ProducerId, Timestamp, canary, queue};
 
 use crate::limits;
-use crate::queues::{number_header, remove_header, set_header};
+use crate::partition::headers::{number_header, remove_header, set_header};
 
 /// A later due time is a mistake, such as a time in microseconds, and would block its key for ever.
 /// A produced record is not held to the limit of 30 days, because that would deliver it early.

@@ -7,9 +7,8 @@ use tidelog_state::metadata::Machine;
 use tidelog_types::{ErrorCode, FeatureLevel, Timestamp, queue};
 
 use crate::auth::Principal;
-use crate::queues::{
-    Queue, header, is_made_up, number_header, remove_header, set_header, text_header,
-};
+use crate::partition::headers::{header, number_header, remove_header, set_header, text_header};
+use crate::queues::{Queue, is_made_up};
 use crate::{Error, Session, invalid, limits};
 
 /// Refuses a record that leaves no room in its topic's `max.message.bytes` for the headers that it

@@ -1,7 +1,8 @@
 //! Reaches the leaders of a queue's partitions from any broker, and hides their failovers.
 //!
 //! `incoming` checks the records of clients, and `publisher` writes them. `receive` leases them and
-//! `settle` ends the leases. `holder` renews the leases of a connected client, and `credit` limits how many it has.
+//! `settle` ends the leases. `holder` renews the leases of a connected client, and `credit` limits
+//! how many it has.
 
 pub(crate) mod credit;
 pub(crate) mod holder;
@@ -10,20 +11,21 @@ pub(crate) mod publisher;
 pub(crate) mod receive;
 pub(crate) mod settle;
 
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{DispatchRequest, DispatchResponse, InspectOperation, QueuePartition};
 use tidelog_types::{BrokerId, ErrorCode, PartitionId, RaftGroupId};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
-use super::{Queue, deleted, interrupted, leader};
+use super::{Queue, deleted, leader};
 use crate::cluster::Cluster;
-use crate::cluster::forward::Rpc;
-use crate::limits::{self, Backoff};
+use crate::cluster::route::{LeaderCall, Policy, Repeat};
+use crate::limits::{self};
+use crate::produce;
 use crate::{Core, Error};
 
 /// The timeout of one attempt, apart from the time for which it asks the leader to wait.
@@ -60,23 +62,33 @@ impl Target {
         operation: Operation,
         deadline: Instant,
     ) -> Result<DispatchResponse, Error> {
-        let wait = if let Operation::Lease(lease) = &operation { lease.wait_ms } else { 0 };
-        let wait_ends = Instant::now() + Duration::from_millis(wait.into());
-        let attempt = |leader| {
-            let (mut operation, wait) = (operation.clone(), wait_ends - Instant::now());
+        let wait_ms = if let Operation::Lease(lease) = &operation { lease.wait_ms } else { 0 };
+        let wait = Duration::from_millis(wait_ms.into());
+        let wait_ends = Instant::now() + wait;
+        let is_transient = |error: &Error| self.is_transient(error);
+        let response = self.leader_call(&is_transient, wait, deadline).run(|attempt| {
+            let mut operation = operation.clone();
             if let Operation::Lease(lease) = &mut operation {
-                lease.wait_ms = wait.as_millis() as u32;
+                lease.wait_ms = (wait_ends - Instant::now()).as_millis() as u32;
             }
             let (queue, partition) = (self.queue.id.0, self.partition);
             let request = DispatchRequest { queue, partition, operation: Some(operation) };
             async move {
-                match leader {
+                match attempt.remote {
+                    Some(leader) => leader.send(&request).await,
                     None => leader::execute(&self.core, request).await,
-                    Some(leader) => self.forward(leader, &request, wait).await,
                 }
             }
-        };
-        self.retry(deadline, attempt).await
+        });
+        response.await.map_err(|error| self.explain(error))
+    }
+
+    /// Writes an idempotent batch, and returns the offset of its first record.
+    async fn write(&self, batch: &Bytes, deadline: Instant) -> Result<i64, Error> {
+        let is_transient = |error: &Error| self.is_transient(error);
+        let call = self.leader_call(&is_transient, Duration::ZERO, deadline);
+        let written = produce::write(&self.core.own_session(), call, batch, None).await;
+        written.map_err(|error| self.explain(error))
     }
 
     /// Returns the queue's progress.
@@ -112,77 +124,53 @@ impl Target {
         }
     }
 
-    /// Repeats `attempt` while it fails with a transient error. Its argument is the leader, or `None`
-    /// if that is this broker or is unknown.
-    async fn retry<T, F: Future<Output = Result<T, Error>>>(
-        &self,
+    /// `deadline` includes the `wait` of a lease, so that a new leader can take over the rest of it.
+    fn leader_call<'a>(
+        &'a self,
+        is_transient: &'a (dyn Fn(&Error) -> bool + Sync),
+        wait: Duration,
         deadline: Instant,
-        attempt: impl Fn(Option<BrokerId>) -> F,
-    ) -> Result<T, Error> {
-        let (mut backoff, mut maybe_written) = (Backoff::default(), false);
-        loop {
-            let leader = self.leader();
-            let tried = async {
-                tokio::select! {
-                    biased;
-                    result = attempt(leader.filter(|it| *it != self.cluster.me.broker)) => result,
-                    // A frozen leader neither responds nor closes the connection.
-                    () = self.leader_changes_from(leader) => Err(interrupted()),
-                }
-            };
-            let error = match timeout_at(deadline, tried).await {
-                Ok(Ok(result)) => return Ok(result),
-                Ok(Err(error)) => error,
-                Err(_) => return Err(self.timed_out("its leader did not respond")),
-            };
-            maybe_written |= error.maybe_written;
-            if self.cluster.machine().queues().get(self.queue.id).is_none() {
-                return Err(deleted());
-            } else if self.core.is_stopping() {
-                return Err(self.core.unavailable("stopping").with_maybe_written(maybe_written));
-            } else if !is_transient(&error) {
-                return Err(error.with_maybe_written(maybe_written));
-            } else if !backoff.wait(deadline).await {
-                return Err(self.timed_out(&error.message).with_maybe_written(maybe_written));
-            }
-        }
+    ) -> LeaderCall<'a> {
+        let policy = Policy {
+            repeat: Repeat::Idempotent,
+            attempt_timeout: Some(wait + ATTEMPT_TIMEOUT),
+            is_transient,
+            no_response: ErrorCode::RequestTimedOut,
+        };
+        LeaderCall::new(&self.cluster, self.group(), policy, deadline)
     }
 
-    async fn forward<R: Rpc>(
-        &self,
-        leader: BrokerId,
-        request: &R,
-        wait: Duration,
-    ) -> Result<R::Response, Error> {
-        let response = self.cluster.forward(leader, request, wait + ATTEMPT_TIMEOUT).await;
-        response.map_err(|err| err.or_else(|reason| Error::new(ErrorCode::RequestTimedOut, reason)))
+    /// While the queue exists, a leader that does not know its topic has outdated metadata.
+    fn is_transient(&self, error: &Error) -> bool {
+        let is_outdated = error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition);
+        (error.retriable || is_outdated) && self.exists()
     }
 
     fn leader(&self) -> Option<BrokerId> {
         self.cluster.leader_of(self.group()).map(|(leader, _)| leader.broker)
     }
 
-    /// Every new leader reports to the controller, so it is enough to watch the metadata.
-    async fn leader_changes_from(&self, old: Option<BrokerId>) {
-        let mut metadata = self.cluster.machine_changes();
-        while old.is_some() && metadata.changed().await.is_ok() {
-            if self.leader() != old {
-                return;
-            }
+    fn exists(&self) -> bool {
+        self.cluster.machine().queues().get(self.queue.id).is_some()
+    }
+
+    /// The error for the client, after a call has failed with `error`.
+    fn explain(&self, error: Error) -> Error {
+        let Self { partition, queue, .. } = self;
+        if !self.exists() {
+            deleted()
+        } else if self.core.is_stopping() {
+            self.core.unavailable("stopping").with_maybe_written(error.maybe_written)
+        } else if self.is_transient(&error) {
+            let message = format!(
+                "partition {partition} of queue {} is unavailable: {}",
+                queue.name, error.message
+            );
+            Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(error.maybe_written)
+        } else {
+            error
         }
-        pending().await
     }
-
-    fn timed_out(&self, reason: &str) -> Error {
-        let (partition, name) = (self.partition, &self.queue.name);
-        let message = format!("partition {partition} of queue {name} is unavailable: {reason}");
-        Error::new(ErrorCode::RequestTimedOut, message)
-    }
-}
-
-/// The queue exists, so a leader that does not know its topic has outdated metadata.
-fn is_transient(error: &Error) -> bool {
-    error.retriable || error.error_code() == Ok(ErrorCode::UnknownTopicOrPartition)
 }
 
 fn malformed(err: impl std::fmt::Display) -> Error {

@@ -15,10 +15,11 @@ use tidelog_types::{ErrorCode, ProducerEpoch, queue};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::{ATTEMPT_TIMEOUT, Target, malformed};
+use super::{Target, malformed};
 use crate::cluster::Cluster;
+use crate::partition::headers::{header, set_header};
 use crate::partition::{self, Sequence};
-use crate::queues::{Overflow, Queue, Start, deleted, header, made_up_id, set_header};
+use crate::queues::{Overflow, Queue, Start, deleted, made_up_id};
 use crate::security::permit::Permit;
 use crate::{Core, Error, limits};
 
@@ -250,7 +251,7 @@ impl Publisher {
             let encoded =
                 partition::encode_for_queue(core, cluster, queue.topic, &records, Some(sequence));
             let encoded = encoded.await?;
-            match self.append(encoded, deadline).await {
+            match self.target.write(&encoded, deadline).await {
                 Ok(first) => {
                     self.next = base.checked_add(batch.len() as i32).map(|next| (id, epoch, next));
                     return Ok((first..).take(batch.len()).collect());
@@ -265,17 +266,6 @@ impl Publisher {
         let Target { core, cluster, .. } = &self.target;
         let id = cluster.producer_ids.take(cluster, &*core.env.node.entropy).await;
         Ok((id.map_err(|error| error.with_maybe_written(false))?, ProducerEpoch(0), 0))
-    }
-
-    async fn append(&self, batch: Bytes, deadline: Instant) -> Result<i64, Error> {
-        let target = &self.target;
-        let session = target.core.own_session();
-        let attempt = |leader: Option<_>| {
-            let until = leader.map_or(deadline, |_| Instant::now() + ATTEMPT_TIMEOUT);
-            let to = (target.group(), leader);
-            partition::append(&session, &target.cluster, to, batch.clone(), None, until)
-        };
-        target.retry(deadline, attempt).await
     }
 }
 

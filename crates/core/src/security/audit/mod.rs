@@ -1,6 +1,6 @@
 //! The audit log: JSON events in the topic `__audit`. `docs/access-control.md` has their format.
 //!
-//! A request only adds its event to a bounded queue, and `writer` empties the queue into the topic.
+//! A request only adds its event to a bounded queue, and `audit_writer` empties it into the topic.
 //! So auditing never delays a request, and works without a quorum for as long as the queue has
 //! room. An event that doesn't fit goes to the broker's log, and a later `gap` event counts it.
 //!
@@ -10,7 +10,6 @@
 pub(crate) mod changes;
 mod event;
 pub(crate) mod requests;
-mod writer;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -22,7 +21,6 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 pub(crate) use self::event::{Event, EventKind};
-pub(crate) use self::writer::{flush, write};
 use crate::Core;
 use crate::config::AuthorizationMode;
 use crate::counters::Counter;
@@ -111,8 +109,41 @@ impl Audit {
         }
     }
 
+    /// Waits for events, and returns the oldest, at most `count`. They stay queued.
+    pub(crate) async fn oldest(&self, count: usize) -> Vec<Bytes> {
+        while self.is_empty() {
+            self.queued.notified().await;
+        }
+        self.queue.locked().events.iter().take(count).cloned().collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.locked().events.is_empty()
+    }
+
+    /// Removes the oldest `count` events, which are in the topic now. Reports a gap if events were
+    /// lost while the queue was full.
+    pub(crate) fn mark_written(&self, core: &Core, count: usize) {
+        self.written.add(count as u64);
+        self.queue.locked().pop(count);
+        let lost = std::mem::take(&mut self.queue.locked().lost);
+        if lost > 0 {
+            self.record(core, &Event::new(EventKind::Gap), lost);
+        }
+    }
+
+    /// Removes all events.
+    pub(crate) fn take_unwritten(&self) -> VecDeque<Bytes> {
+        std::mem::take(&mut *self.queue.locked()).events
+    }
+
+    /// Starts a new hour, in which each access is reported again.
+    pub(crate) fn end_hour(&self) {
+        self.accesses.locked().clear();
+    }
+
     /// Queues the counts of the failures that have recurred, and starts a new minute.
-    fn end_minute(&self, core: &Core) {
+    pub(crate) fn end_minute(&self, core: &Core) {
         let repeats = std::mem::take(&mut *self.repeats.locked());
         for (event, count) in repeats.into_iter().filter(|(_, count)| *count > 0) {
             self.record(core, &event, count);

@@ -4,6 +4,7 @@ use tidelog_proto::v1::{self, ConfigValue, Error};
 use tidelog_state::metadata::SecurityChange;
 
 use super::changes::Change;
+use crate::Session;
 
 /// A request that changes the cluster.
 pub(crate) trait Audited {
@@ -154,4 +155,16 @@ impl From<&SecurityChange> for Change {
             other => Self::cluster("ChangeSecurity", format!("{other:?}")),
         }
     }
+}
+
+/// Handles an administrative request, and audits its changes.
+pub(crate) async fn run_audited<R: Audited, F: Future<Output = Result<R::Response, Error>>>(
+    session: &Session,
+    request: R,
+    handle: impl FnOnce(R) -> F,
+) -> Result<R::Response, Error> {
+    let pending = session.begin_changes(request.changes());
+    let result = handle(request).await;
+    pending.finish(|index| result.as_ref().map_or_else(Some, |response| R::error(response, index)));
+    result
 }

@@ -19,10 +19,10 @@ use tracing::info;
 
 pub use self::users::PasswordChange;
 use super::audit::changes::Change;
+use super::propagation;
 use crate::auth::Operation;
 use crate::cluster::rejected;
 use crate::config::AuthorizationMode;
-use crate::peer::propagation;
 use crate::request::at_most;
 use crate::{Error, Session, invalid, limits};
 

@@ -13,9 +13,9 @@ use tidelog_types::ErrorCode;
 use tidelog_types::user::{QuotaKey, ScramMechanism, ScramVerifier};
 
 use crate::auth::Operation;
-use crate::calls::Class;
 use crate::cluster::rejected;
 use crate::limits::PASSWORD_BYTES;
+use crate::security::call_limits::Class;
 use crate::{Error, Session};
 
 /// A change to a user's password for one mechanism, as Kafka's clients make it (KIP-554).

@@ -14,8 +14,7 @@ use tidelog_proto::v1::{
 
 use self::describe::{complete_brokers, complete_software, complete_topic, count_replicas};
 use crate::auth::{Operation, Resource};
-use crate::cluster::unknown_topic;
-use crate::core::Phase;
+use crate::cluster::{Phase, unknown_topic};
 use crate::request::{at_most, invalid, size, view_failed};
 use crate::{Session, limits};
 

@@ -13,8 +13,9 @@ use tidelog_types::transaction::Marker;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
+use super::wire::markers_request;
 use crate::cluster::Cluster;
-use crate::peer::transactions::markers_request;
+use crate::partition::{append_marker, led_partition};
 
 /// How long a participant's leader waits for its quorum to write a marker.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,8 +66,7 @@ pub(crate) async fn write_markers(
 async fn write(cluster: &Arc<Cluster>, marker: Marker, participant: &Participant) -> Option<()> {
     match participant {
         Participant::Partition(partition) => {
-            let (replica, _) = cluster.serving(*partition).ok()?;
-            replica.partition()?.append_marker(marker, cluster.node.now()).await.ok()
+            append_marker(cluster, &led_partition(cluster, *partition).ok()?, marker).await.ok()
         }
         Participant::Group(name) => {
             let led = cluster.led_coordinator(cluster.coordinator_of(name)?)?;

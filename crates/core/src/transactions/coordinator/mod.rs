@@ -7,6 +7,7 @@
 //! | `participants` | how a partition or a group asks whether it may accept a write |
 //! | `completion` | the tasks that finish decided transactions |
 //! | `markers` | sending markers to the participants, and writing them there |
+//! | `wire` | the messages between brokers |
 //! | `expiry` | timeouts, and finishing what an earlier leader decided |
 //!
 //! # Invariants
@@ -21,6 +22,7 @@ mod expiry;
 mod local;
 mod markers;
 mod participants;
+pub(crate) mod wire;
 
 pub(crate) use completion::Completions;
 pub(crate) use expiry::maintain;

@@ -8,7 +8,7 @@ use tidelog_types::transaction::{ProducerIdentity, TransactionNumber};
 use tokio::time::Instant;
 
 use super::LocalTransaction;
-use crate::peer::transactions::enlist_request;
+use super::wire::enlist_request;
 use crate::transactions::route::route;
 use crate::{Core, Error};
 

@@ -2,26 +2,28 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{ListOffsetsItem, OffsetBound, OffsetSpec};
+use tidelog_types::ErrorCode;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{NodeId, Offset, Timestamp};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::super::lag::list;
 use super::Candidate;
+use crate::Error;
 use crate::cluster::Cluster;
+use crate::cluster::route::Failure;
 use crate::core::Core;
 use crate::limits;
 
 /// The timeout for looking up the partitions' first records. It allows time for a leader election,
 /// but no more, because a joining member is waiting for the result.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The pause before partitions that did not respond are asked again.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The first record of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,14 +54,18 @@ pub(super) async fn find_with_retries(
     candidates: &[Candidate],
 ) -> Vec<FirstRecord> {
     let deadline = Instant::now() + LOOKUP_TIMEOUT;
-    let mut firsts = vec![FirstRecord::Unknown; candidates.len()];
-    loop {
+    let known = Mutex::new(vec![FirstRecord::Unknown; candidates.len()]);
+    let attempt = |_: Option<&Error>| async {
+        let mut firsts = known.locked().clone();
         fill_in(core, cluster, candidates, &mut firsts, deadline).await;
-        if !firsts.contains(&FirstRecord::Unknown) || Instant::now() + RETRY_PAUSE >= deadline {
-            return firsts;
-        }
-        sleep(RETRY_PAUSE).await;
-    }
+        let is_complete = !firsts.contains(&FirstRecord::Unknown);
+        *known.locked() = firsts;
+        let missing = || Error::new(ErrorCode::LeaderNotAvailable, "a leader did not respond");
+        is_complete.then_some(()).ok_or_else(|| Failure::Transient(missing()))
+    };
+    // After a failure, the remaining partitions stay unknown.
+    let _ = cluster.retry(deadline, attempt).await;
+    known.locked().clone()
 }
 
 /// Looks up the entries of `firsts` that are still unknown.

@@ -21,9 +21,8 @@ use super::{Access, NewQueue, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::coordinator::not_coordinator;
-use crate::groups::group_name;
 use crate::queues::{QualifiedName, Start};
-use crate::request::at_most;
+use crate::request::{at_most, group_name};
 use crate::security::audit::changes::Change;
 use crate::{Error, Session, limits};
 

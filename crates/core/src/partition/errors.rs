@@ -1,16 +1,18 @@
-//! The errors that a producer gets when its batch is not appended.
+//! The errors that a client gets when a read or a proposal fails.
 
 use std::time::Duration;
 
 use tidelog_proto::v1::Error;
 use tidelog_raft::ProposeError;
+use tidelog_raft::ReadError;
 use tidelog_types::batch::{BatchError, Info};
 use tidelog_types::{ErrorCode, RaftGroupId};
 
+use crate::Core;
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
+use crate::limits;
 use crate::request::{exhausted, topic_name};
-use crate::{Session, limits};
 
 /// The retry delay suggested to the producer when the leader is briefly unable to append.
 const LEADER_BUSY: Duration = Duration::from_millis(10);
@@ -21,7 +23,7 @@ pub(crate) fn invalid_batch(err: BatchError) -> Error {
 
 /// The error for a batch that its partition did not append.
 pub(super) fn append_error(
-    session: &Session,
+    core: &Core,
     cluster: &Cluster,
     replica: &Replica,
     batch: &Info,
@@ -55,7 +57,7 @@ pub(super) fn append_error(
             };
             (code, problem)
         }
-        _ => return propose_error(session, cluster, replica.group, err),
+        _ => return propose_error(core, cluster, replica.group, err),
     };
     let message = format!(
         "{}/{}: producer {} sent epoch {} and sequence {}: {problem}",
@@ -70,7 +72,7 @@ pub(super) fn append_error(
 
 /// Converts a failed proposal into a protocol error.
 pub(crate) fn propose_error(
-    session: &Session,
+    core: &Core,
     cluster: &Cluster,
     group: RaftGroupId,
     err: &ProposeError,
@@ -87,8 +89,7 @@ pub(crate) fn propose_error(
         }
         ProposeError::Overloaded => exhausted(&err.to_string()),
         ProposeError::StorageFull => {
-            let (broker, floor) =
-                (session.core.config.broker().0, session.core.config.storage.free_min);
+            let (broker, floor) = (core.config.broker().0, core.config.storage.free_min);
             let message = format!(
                 "the disk of broker {broker} is full or has less free space than \
                  storage.free_min = {floor}: writes are rejected until space is freed"
@@ -109,4 +110,17 @@ pub(crate) fn propose_error(
             Error::new(ErrorCode::UnknownServerError, other.to_string()).with_maybe_written(true)
         }
     }
+}
+
+/// Converts a failed read into a protocol error.
+pub(crate) fn read_error(err: &ReadError) -> Error {
+    let code = match err {
+        ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        ReadError::Corrupt(_) => ErrorCode::CorruptMessage,
+        _ => ErrorCode::StorageError,
+    };
+    let mut error = Error::new(code, err.to_string());
+    // A retry can succeed, because the broker repairs corruption from the other replicas.
+    error.retriable |= matches!(err, ReadError::Corrupt(_));
+    error
 }

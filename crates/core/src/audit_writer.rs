@@ -9,12 +9,10 @@ use tidelog_proto::v1::produce_records_result::Result as Written;
 use tidelog_proto::v1::{
     ConfigValue, CreateTopicsRequest, NewTopic, ProduceRecordsRequest, Record,
 };
-use tidelog_types::sync::MutexExt;
 use tidelog_types::{AUDIT_TOPIC, ErrorCode, FeatureLevel};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::{Event, EventKind};
 use crate::cluster::Cluster;
 use crate::config::AuthorizationMode;
 use crate::limits::Backoff;
@@ -55,7 +53,7 @@ pub(crate) async fn flush(core: &Core, within: Duration) {
     let (audit, deadline) = (&core.security.audit, Instant::now() + within.min(FLUSH_TIMEOUT));
     audit.end_minute(core);
     let mut backoff = Backoff::default();
-    while !audit.queue.locked().events.is_empty() && backoff.wait(deadline).await {}
+    while !audit.is_empty() && backoff.wait(deadline).await {}
 }
 
 async fn end_periods(core: &Core) {
@@ -64,7 +62,7 @@ async fn end_periods(core: &Core) {
             sleep(MINUTE).await;
             core.security.audit.end_minute(core);
         }
-        core.security.audit.accesses.locked().clear();
+        core.security.audit.end_hour();
     }
 }
 
@@ -72,12 +70,7 @@ async fn write_queue(core: &Arc<Core>, cluster: &Cluster) {
     let (audit, session) = (&core.security.audit, core.own_session());
     let mut is_failing = false;
     loop {
-        let events: Vec<_> =
-            audit.queue.locked().events.iter().take(EVENTS_PER_WRITE).cloned().collect();
-        if events.is_empty() {
-            audit.queued.notified().await;
-            continue;
-        }
+        let events = audit.oldest(EVENTS_PER_WRITE).await;
         if let Err(err) = append(&session, cluster, &events).await {
             if !std::mem::replace(&mut is_failing, true) && cluster.has_caught_up() {
                 warn!(%err, "cannot write to the audit topic, retrying");
@@ -86,12 +79,7 @@ async fn write_queue(core: &Arc<Core>, cluster: &Cluster) {
             continue;
         }
         is_failing = false;
-        audit.written.add(events.len() as u64);
-        audit.queue.locked().pop(events.len());
-        let lost = std::mem::take(&mut audit.queue.locked().lost);
-        if lost > 0 {
-            audit.record(core, &Event::new(EventKind::Gap), lost);
-        }
+        audit.mark_written(core, events.len());
     }
 }
 
@@ -143,6 +131,6 @@ struct LogUnwritten<'a>(&'a Core);
 
 impl Drop for LogUnwritten<'_> {
     fn drop(&mut self) {
-        std::mem::take(&mut *self.0.security.audit.queue.locked()).events.iter().for_each(log);
+        self.0.security.audit.take_unwritten().iter().for_each(log);
     }
 }

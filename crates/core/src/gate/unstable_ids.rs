@@ -7,13 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use tidelog_raft::ReadPause;
-use tidelog_types::batch::SharedBatch;
+use tidelog_raft::Partition;
+use tidelog_types::transaction::Isolation;
 use tidelog_types::{ErrorCode, Offset, Timestamp};
 
-use super::Context;
-use crate::partition::position::read_error;
-use crate::queues::interrupted;
+use crate::Core;
+use crate::partition::{LogReader, decode};
 use crate::{Error, index, limits};
 
 /// The most memory for the ids of one partition.
@@ -43,7 +42,12 @@ impl UnstableIds {
     }
 
     /// Makes this hold the ids of the records in `range`, which must be readable.
-    pub(super) async fn cover(&mut self, cx: &Context, range: Range<Offset>) -> Result<(), Error> {
+    pub(super) async fn cover(
+        &mut self,
+        core: &Core,
+        partition: &Partition,
+        range: Range<Offset>,
+    ) -> Result<(), Error> {
         self.forget_below(range.start);
         self.next = self.next.max(range.start);
         while self.next < range.end {
@@ -53,24 +57,21 @@ impl UnstableIds {
                 let error = Error::new(ErrorCode::OffsetNotAvailable, message);
                 return Err(error.with_retry_after(limits::RETRY_AFTER));
             }
-            self.read(cx).await?;
+            self.read(core, partition).await?;
         }
         Ok(())
     }
 
-    async fn read(&mut self, cx: &Context) -> Result<(), Error> {
-        let read = cx.partition.read_shared(&mut ReadPause::default(), self.next, READ_BYTES).await;
-        let batches = read.map_err(|err| read_error(&err))?;
+    async fn read(&mut self, core: &Core, partition: &Partition) -> Result<(), Error> {
+        let from = self.next;
+        let mut reader = LogReader::new(partition.clone(), Isolation::ReadUncommitted);
+        let batches = reader.read(core, from, READ_BYTES).await?.batches;
         if batches.is_empty() {
-            return Err(interrupted());
+            return Err(Error::new(ErrorCode::OffsetNotAvailable, "the log has changed: retry"));
         }
-        let slot = match batches.iter().any(SharedBatch::is_compressed) {
-            true => Arc::clone(&cx.core.decompression_slots).acquire_owned().await.ok(),
-            false => None,
-        };
-        let (from, now) = (self.next, cx.core.now());
-        let found = cx.core.env.blocking(move || (index::ids_in(batches, from, now), slot).0);
-        let (ids, next) = found.await.map_err(|_| interrupted())?;
+        let now = core.now();
+        let (ids, next) =
+            decode(core, batches, move |batches| index::ids_in(batches, from, now)).await?;
         for (id, offset, time) in ids {
             let id: Arc<[u8]> = id.into();
             self.bytes += id.len() + ID_OVERHEAD_BYTES;

@@ -1,0 +1,241 @@
+//! Admission of batches: checks leadership, reserves memory and validates the batch.
+//!
+//! A batch takes its share of the in-flight budget first, so batches that wait for validation count
+//! against the broker's memory limit. Uncompressed batches are validated on the spot. Compressed
+//! ones are validated on the blocking threads, because decompression can take longer than Raft
+//! heartbeats can wait.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tidelog_proto::v1::Error;
+use tidelog_state::metadata::ContentRules;
+use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Rules};
+use tidelog_types::transaction::ProducerIdentity;
+use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, canary, queue};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Need, Serving, invalid_batch, serving};
+use crate::cluster::Cluster;
+use crate::cluster::hosted::{BatchRules, Replica};
+use crate::request::{exhausted, task_failed};
+use crate::{Core, Reservation, limits};
+
+/// A batch that has a memory reservation on the partition's leader, but is not validated yet.
+pub(crate) struct Reserved {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) replica: Arc<Replica>,
+    /// The term in which this broker led when the batch arrived.
+    pub(crate) term: Term,
+    /// The memory reserved for the batch, from the partition's in-flight budget and from the
+    /// broker's.
+    pub(crate) memory: (Reservation, Reservation),
+    pub(crate) deadline: Instant,
+    /// The producer in the batch's header, which is not verified yet.
+    pub(crate) producer: Option<ProducerIdentity>,
+    /// The offset at which the batch must start, if its writer depends on that.
+    pub(crate) base_offset: Option<Offset>,
+    /// What the topic requires of the contents of the records. The caller checks that.
+    pub(crate) content: Option<ContentRules>,
+    batch: Bytes,
+    codec: Codec,
+    pub(super) rules: Rules,
+}
+
+/// The source of a batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Writer {
+    /// A producer. A broker may have built the batch for it, or forwarded it.
+    Producer { is_broker: bool, is_transactional: bool },
+    /// Conditional appends, which alone may write to a topic with versions. They may name the offset
+    /// at which the batch must start.
+    Conditional(Option<Offset>),
+}
+
+impl Reserved {
+    /// Checks that this broker leads `group` and accepts a batch of this size and codec, and
+    /// reserves memory for it.
+    pub(crate) fn new(
+        core: &Core,
+        cluster: Arc<Cluster>,
+        group: RaftGroupId,
+        batch: Bytes,
+        writer: Writer,
+        deadline: Instant,
+    ) -> Result<Self, Error> {
+        let Serving { replica, term } = serving(&cluster, group, Need::Leader)?;
+        let topic_rules = replica.batch_rules();
+        let (base_offset, is_broker, is_transactional) = match writer {
+            Writer::Conditional(base_offset) => (base_offset, true, false),
+            Writer::Producer { .. } if topic_rules.is_versioned => return Err(versioned(&replica)),
+            Writer::Producer { is_broker, is_transactional } => (None, is_broker, is_transactional),
+        };
+        if is_transactional && !topic_rules.is_durable {
+            let message = format!(
+                "topic {} has durability=replicated, but transactions need fsync",
+                replica.topic
+            );
+            return Err(Error::new(ErrorCode::InvalidRecord, message));
+        }
+        let mut rules = rules(core, topic_rules);
+        rules.is_transactional = is_transactional;
+        if is_broker && BatchView::new(&batch).is_ok_and(|view| view.is_vouched()) {
+            allow_dead_letters(&mut rules);
+        }
+        if batch.len() > rules.batch_bytes_max {
+            let (bytes, bytes_max) = (batch.len(), rules.batch_bytes_max);
+            return Err(invalid_batch(BatchError::TooLarge { bytes, bytes_max }));
+        }
+        // Ignore a malformed header here. Validation reports it later, after it has verified the
+        // checksum.
+        let info = Info::read(&batch).ok();
+        let codec = info.map_or(Codec::None, |info| info.codec);
+        let producer =
+            info.map(|info| ProducerIdentity::new(info.producer_id, info.producer_epoch));
+        require_feature_level(&cluster, codec)?;
+        let share = replica.share.reserve(batch.len());
+        let memory = share.and_then(|share| Some((share, core.in_flight.reserve(batch.len())?)));
+        let memory = memory.ok_or_else(|| {
+            core.counters.produce_throttled.add(1);
+            exhausted(
+                "too many bytes in flight for the broker or this partition \
+             (limits.in_flight_bytes): retry later",
+            )
+        })?;
+        Ok(Self {
+            cluster,
+            replica,
+            term,
+            memory,
+            deadline,
+            producer,
+            base_offset,
+            content: topic_rules.content,
+            batch,
+            codec,
+            rules,
+        })
+    }
+
+    pub(crate) fn is_compressed(&self) -> bool {
+        self.codec != Codec::None
+    }
+
+    /// Validates an uncompressed batch on the calling thread.
+    pub(crate) fn validate_uncompressed(&self) -> Result<Batch, Error> {
+        assert!(!self.is_compressed(), "async workers never decompress");
+        batch::validate(self.batch.clone(), &self.rules).map_err(invalid_batch)
+    }
+
+    /// Validates the batch, whether it is compressed or not. Fails if a compressed batch is not
+    /// validated by the produce request's deadline.
+    pub(crate) async fn validate(&self, core: &Core) -> Result<Batch, Error> {
+        if !self.is_compressed() {
+            return self.validate_uncompressed();
+        }
+        timeout_at(self.deadline, self.validate_compressed(core)).await.unwrap_or_else(|_| {
+            let message = "the batch timed out while it waited to be decompressed and validated";
+            Err(Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false))
+        })
+    }
+
+    /// Validates a compressed batch, in up to two attempts. The first attempt allows only a small
+    /// decompressed size, which is enough for nearly all batches, so several can run concurrently.
+    /// A batch that exceeds that size is validated again with the full size limit. To bound memory,
+    /// only one such second attempt runs at a time.
+    async fn validate_compressed(&self, core: &Core) -> Result<Batch, Error> {
+        let mut small = self.rules;
+        small.decompressed_bytes_max = limits::SMALL_BATCH_BYTES_MAX;
+        let validated = match self.validate_in(core, &core.validation_slots, small).await? {
+            Err(BatchError::TooLarge { .. }) => {
+                self.validate_in(core, &core.decompression_slots, self.rules).await?
+            }
+            validated => validated,
+        };
+        validated.map_err(|err| match err {
+            // The compressed size was checked earlier, so it is the decompressed size that is too
+            // large.
+            BatchError::TooLarge { bytes_max, .. } => Error::new(
+                ErrorCode::MessageTooLarge,
+                format!(
+                    "the batch decompresses to more than {bytes_max} bytes: send smaller batches"
+                ),
+            ),
+            err => invalid_batch(err),
+        })
+    }
+
+    async fn validate_in(
+        &self,
+        core: &Core,
+        slots: &Arc<Semaphore>,
+        rules: Rules,
+    ) -> Result<Result<Batch, BatchError>, Error> {
+        let slot = Arc::clone(slots).acquire_owned().await;
+        let batch = self.batch.clone();
+        let validated = core.env.blocking(move || {
+            // This closure keeps running even if the caller is cancelled. Move the semaphore permit
+            // into it, so that the permit is held until validation ends.
+            let _slot = slot;
+            batch::validate(batch, &rules)
+        });
+        validated.await.map_err(task_failed)
+    }
+}
+
+fn versioned(replica: &Replica) -> Error {
+    let message = format!(
+        "topic {} has key.versions, so producers cannot write to it: use KeyService.Append or \
+         `tidelog key append`",
+        replica.topic
+    );
+    Error::new(ErrorCode::InvalidRecord, message)
+}
+
+/// Builds the rules for validating a batch. In a compacted topic, the decompressed size is limited
+/// to what compaction can handle. In other topics, it is limited to what a consumer with default
+/// settings can handle.
+fn rules(core: &Core, topic: BatchRules) -> Rules {
+    let BatchRules { batch_bytes_max, needs_keys, .. } = topic;
+    let decompressed_bytes_max = if needs_keys {
+        limits::COMPACTED_DECOMPRESSED_BYTES_MAX
+    } else {
+        limits::DECOMPRESSED_BYTES_MAX
+    };
+    let mut rules = Rules::new(batch_bytes_max, decompressed_bytes_max);
+    rules.needs_keys = needs_keys;
+    rules.placement = topic.placement.filter(|_| !canary!(MisplacedKeyAccepted));
+    if topic.is_for_queues {
+        rules.record_bytes_max = queue::RECORD_BYTES_MAX - queue::DEAD_LETTER_HEADER_BYTES;
+    }
+    // Most topics have no timestamp rules, so read the clock only when one needs it.
+    let now = || core.now();
+    rules.log_append_time = topic.log_append_time.then(now);
+    if let Some(ms) = topic.timestamp_before_max_ms {
+        rules.timestamp_min = Timestamp(now().0.saturating_sub(ms));
+    }
+    if let Some(ms) = topic.timestamp_after_max_ms {
+        rules.timestamp_max = Timestamp(now().0.saturating_add(ms));
+    }
+    rules
+}
+
+/// Makes room for the headers of a dead letter, in a batch that a broker has built for a queue.
+fn allow_dead_letters(rules: &mut Rules) {
+    let added = queue::DEAD_LETTER_HEADER_BYTES;
+    rules.may_be_vouched = true;
+    rules.batch_bytes_max = (rules.batch_bytes_max + added).min(limits::BATCH_BYTES_MAX);
+    rules.record_bytes_max = rules.record_bytes_max.saturating_add(added);
+}
+
+/// Rejects gzip and snappy batches until the cluster's feature level allows them. Older brokers
+/// replicate such batches but cannot decompress them, so they could neither compact them nor serve
+/// their records to `FetchRecords` or `Subscribe`.
+fn require_feature_level(cluster: &Cluster, codec: Codec) -> Result<(), Error> {
+    if !matches!(codec, Codec::Gzip | Codec::Snappy) {
+        return Ok(());
+    }
+    let required = cluster.machine().require(FeatureLevel::CODECS, codec.name());
+    required.map_err(|rejection| Error::new(ErrorCode::UnsupportedCompression, rejection.message))
+}
