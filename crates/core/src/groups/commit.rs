@@ -12,16 +12,15 @@ use tidelog_proto::v1::{
     CommitTransactionOffsetsRequest, CommitTransactionOffsetsResponse, CommittedOffset, Error,
     OffsetBound, OffsetCommit, SeekGroupRequest, SeekGroupResponse, SeekGroupResult, SeekTarget,
 };
-use tidelog_state::group::{
-    Command, Committer, Consumer, OFFSET_METADATA_BYTES_MAX, OffsetChange, Outcome,
-};
+use tidelog_state::group::{Command, Committer, Consumer, OffsetChange, Outcome};
 use tidelog_state::transaction::Participant;
 use tidelog_types::transaction::Isolation;
-use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicName, failpoint};
+use tidelog_types::{ErrorCode, GroupName, Offset, failpoint};
 use tracing::info;
 
 use super::coordinator::new_partitions;
 use super::heartbeat::committed_to_proto;
+use super::offset_checks::Found;
 use super::route::Call;
 use super::route::to_coordinator;
 use super::{command_error, member_id};
@@ -290,7 +289,7 @@ impl<'a> Target<'a> {
             topic_id: &commit.topic_id,
             partition: commit.partition,
             offset: commit.offset,
-            leader_epoch: commit.leader_epoch.filter(|epoch| *epoch >= 0),
+            leader_epoch: commit.leader_epoch,
             metadata: &commit.metadata,
         }
     }
@@ -307,13 +306,8 @@ impl<'a> Target<'a> {
         let offset = Offset::from_wire(self.offset).ok_or_else(|| {
             out_of_range(format!("offset is {}, but must not be negative", self.offset))
         })?;
-        if self.metadata.len() > OFFSET_METADATA_BYTES_MAX {
-            let bytes = self.metadata.len();
-            let message = format!(
-                "offset metadata has {bytes} bytes, at most {OFFSET_METADATA_BYTES_MAX} are allowed"
-            );
-            return Err(Error::new(ErrorCode::InvalidCommitOffsetSize, message));
-        }
+        let found = Found::find(&led.cluster, self.topic, self.partition, self.topic_id)?;
+        let change = found.change(offset, self.leader_epoch, self.metadata)?;
         // If this broker has a replica of the partition, compare the offset with that replica's
         // high watermark first. The leader's high watermark is never lower, so the leader needs to
         // be asked only if the offset is beyond the local one.
@@ -339,14 +333,7 @@ impl<'a> Target<'a> {
                 return Err(out_of_range(message));
             }
         }
-        Ok(OffsetChange {
-            topic: at.topic,
-            name: TopicName::new(self.topic).map_err(|err| invalid(err.to_string()))?,
-            partition: PartitionId(self.partition),
-            offset,
-            leader_epoch: self.leader_epoch,
-            metadata: self.metadata.to_owned(),
-        })
+        Ok(change)
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod coordinator;
 mod describe;
 mod heartbeat;
 pub mod kafka;
+mod offset_checks;
 mod offsets;
 mod route;
 mod subscribe;

@@ -1,6 +1,6 @@
 //! Fetches and deletes committed offsets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tidelog_proto::v1::{
     DeleteOffsetsRequest, DeleteOffsetsResponse, DeleteOffsetsResult, Error, FetchOffsetsRequest,
@@ -8,11 +8,11 @@ use tidelog_proto::v1::{
 };
 use tidelog_state::group::{Command, Group};
 use tidelog_state::metadata::TopicState;
-use tidelog_types::{ErrorCode, GroupName, PartitionId, RaftGroupId, TopicId, TopicName};
+use tidelog_types::{GroupName, PartitionId, TopicId};
 use tracing::info;
 
 use super::heartbeat::committed_to_proto;
-use super::kafka::consumer_protocol;
+use super::offset_checks::{Deletion, Found, find_all};
 use super::route::Call;
 use super::{command_error, group_not_found, propose};
 use crate::auth::{Operation, Resource};
@@ -63,14 +63,14 @@ impl Call for FetchOffsetsRequest {
             };
             return Ok(FetchOffsetsResponse { offsets });
         }
-        let raft_groups = find_partitions(led, &self.partitions).await?;
-        let offset = |(requested, at): (&TopicPartition, Result<RaftGroupId, Error>)| {
+        let found = find_partitions(led, &self.partitions).await?;
+        let offset = |(requested, at): (&TopicPartition, Result<Found, Error>)| {
             let committed = known.as_ref().zip(at.ok());
             let committed =
                 committed.and_then(|(known, at)| known.committed(at.topic, at.partition));
             group_offset(requested, committed.map(committed_to_proto))
         };
-        let offsets = self.partitions.iter().zip(raft_groups).map(offset).collect();
+        let offsets = self.partitions.iter().zip(found).map(offset).collect();
         Ok(FetchOffsetsResponse { offsets })
     }
 }
@@ -82,20 +82,12 @@ fn group_offset(
     GroupOffset { topic: requested.topic.clone(), partition: requested.partition, committed }
 }
 
-/// Resolves partitions to their Raft groups. If one is unknown, refreshes the metadata once, so
-/// that a newly created topic is not reported as missing.
 async fn find_partitions(
     led: &LocalCoordinator,
     requested: &[TopicPartition],
-) -> Result<Vec<Result<RaftGroupId, Error>>, Error> {
-    let find =
-        |requested: &TopicPartition| led.cluster.find(&requested.topic, requested.partition, "");
-    let found: Vec<_> = requested.iter().map(find).collect();
-    if found.iter().all(Result::is_ok) {
-        return Ok(found);
-    }
-    led.cluster.refresh().await?;
-    Ok(requested.iter().map(find).collect())
+) -> Result<Vec<Result<Found, Error>>, Error> {
+    let find = |one: &TopicPartition| Found::find(&led.cluster, &one.topic, one.partition, "");
+    find_all(&led.cluster, || requested.iter().map(find).collect(), Result::is_err).await
 }
 
 /// Returns the group's offsets in topics that still exist. A topic that was deleted and re-created
@@ -139,23 +131,10 @@ impl Call for DeleteOffsetsRequest {
     ) -> Result<DeleteOffsetsResponse, Error> {
         at_most(self.partitions.len(), limits::GROUP_OFFSETS_MAX, "partitions")?;
         let known = led.coordinator.group(group.as_str()).ok_or_else(|| group_not_found(group))?;
-        let classic = classic_subscriptions(&known)?;
-        let mut deleted = BTreeSet::new();
-        let check = |at: Result<RaftGroupId, Error>| {
-            let at = at?;
-            let name = known.topic_name(at.topic);
-            if let Some(name) = name.filter(|name| is_subscribed(&known, &classic, name)) {
-                let message = format!(
-                    "cannot delete the offsets while a member of group {group} subscribes to \
-                     topic {name}"
-                );
-                return Err(Error::new(ErrorCode::GroupSubscribedToTopic, message));
-            }
-            deleted.insert((at.topic, at.partition));
-            Ok(())
-        };
-        let checked: Vec<_> =
-            find_partitions(led, &self.partitions).await?.into_iter().map(check).collect();
+        let mut deletion = Deletion::new(group, &known)?;
+        let found = find_partitions(led, &self.partitions).await?;
+        let checked = Vec::from_iter(found.into_iter().map(|found| deletion.add(found?)));
+        let deleted = deletion.partitions;
         // Delete all the offsets in one command. Deleting the last offset of a group without
         // members also deletes the group, so a further command would fail.
         let done = if deleted.is_empty() {
@@ -172,26 +151,6 @@ impl Call for DeleteOffsetsRequest {
         };
         Ok(DeleteOffsetsResponse { results: checked.into_iter().map(result).collect() })
     }
-}
-
-/// The topics that the group's classic members subscribe to. Fails if that cannot be known, for
-/// example because the members are Connect workers.
-pub(super) fn classic_subscriptions(group: &Group) -> Result<BTreeSet<&str>, Error> {
-    let mut topics = BTreeSet::new();
-    let Some(classic) = group.classic() else { return Ok(topics) };
-    for (_, member) in classic.members() {
-        topics.extend(consumer_protocol::subscription(classic, member).ok_or_else(|| {
-            let message =
-                "cannot delete offsets while the group has members that are not consumers";
-            Error::new(ErrorCode::NonEmptyGroup, message)
-        })?);
-    }
-    Ok(topics)
-}
-
-/// Whether any member subscribes to the topic, given the group's [`classic_subscriptions`].
-pub(super) fn is_subscribed(group: &Group, classic: &BTreeSet<&str>, topic: &TopicName) -> bool {
-    classic.contains(topic.as_str()) || group.subscribes(topic)
 }
 
 /// Logs one line per topic whose offsets were deleted.

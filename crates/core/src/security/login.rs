@@ -1,11 +1,14 @@
 //! A verified identity, and the credential that proved it.
 
 use std::sync::Arc;
+use std::sync::Mutex;
 
 use tidelog_auth::token::TokenHash;
 use tidelog_state::metadata::SecurityTables;
+use tidelog_types::GroupName;
 use tidelog_types::user::{ANONYMOUS_USER, ScramVerifier};
 use tidelog_types::{ErrorCode, Timestamp};
+use tokio::time::Instant;
 
 use super::quotas::Usage;
 use crate::{Core, Error};
@@ -25,6 +28,8 @@ pub(crate) struct Login {
     pub(crate) is_admin: bool,
     /// What the user has used of its quotas. `None` if quotas don't apply.
     pub(crate) usage: Option<Arc<Usage>>,
+    /// The consumer group for which the connection last committed from outside, and when.
+    pub(crate) last_commit: Mutex<Option<(GroupName, Instant)>>,
 }
 
 /// The credential behind a login.
@@ -65,6 +70,7 @@ impl Login {
             expires: None,
             is_admin: false,
             usage: None,
+            last_commit: Mutex::default(),
         }
     }
 

@@ -8,6 +8,7 @@
 //! | `join`, `classic` | the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup |
 //! | `consumer` | the heartbeat of KIP-848 |
 //! | `offsets` | committing, fetching and deleting offsets |
+//! | `resets` | auditing the commits that reset offsets |
 //! | `describe` | listing, describing and deleting groups |
 //!
 //! # Invariants
@@ -24,6 +25,7 @@ mod find;
 mod join;
 mod local;
 mod offsets;
+mod resets;
 
 use futures_util::future::BoxFuture;
 

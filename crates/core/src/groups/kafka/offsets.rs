@@ -1,23 +1,19 @@
 //! OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use tidelog_state::group::{
-    Command, Committed, Consumer, Group, KafkaCommand, OFFSET_METADATA_BYTES_MAX, OffsetChange,
-    Outcome,
-};
-use tidelog_state::metadata::{Machine, Topic};
+use tidelog_state::group::{Command, Committed, Consumer, Group, KafkaCommand, Outcome};
 use tidelog_state::transaction::Participant;
-use tidelog_types::{
-    ErrorCode, MemberId, Offset, PartitionId, TopicId, TopicName, TransactionalId,
-};
+use tidelog_types::{ErrorCode, MemberId, Offset, TransactionalId};
 use tracing::info;
 
 use super::local::{LocalGroup, instance_id};
+use super::resets::Resets;
 use super::{MemberRef, Response};
 use crate::auth::{Operation, Resource};
 use crate::groups::group_not_found;
-use crate::groups::offsets::{all_offsets, classic_subscriptions, is_subscribed};
+use crate::groups::offset_checks::{Deletion, Found, find_all};
+use crate::groups::offsets::all_offsets;
 use crate::limits::GROUP_OFFSETS_MAX;
 use crate::request::at_most;
 use crate::security::audit::requests::offsets;
@@ -129,7 +125,11 @@ async fn commit(
     let found = resolve(group, Operation::Read, offsets).await?;
     let (mut results, mut valid) = (Vec::new(), Vec::new());
     for (found, (_, offset)) in found.into_iter().zip(offsets.iter().flat_map(|(_, it)| it)) {
-        match found.and_then(|found| offset_change(found, offset)) {
+        let KafkaOffset { offset, leader_epoch, metadata } = offset;
+        let offset = Offset(offset.cast_unsigned());
+        match found
+            .and_then(|found| found.change(offset, Some(*leader_epoch), metadata).map_err(code_of))
+        {
             Ok(change) => {
                 valid.push((results.len(), change));
                 results.push(Ok(()));
@@ -145,6 +145,8 @@ async fn commit(
         let number = enlist(core, &id, producer, &participant, enlistment, producer::deadline());
         staged = Some((producer, number.await?));
     }
+    let is_outsider = id.is_none() && generation < 0 && staged.is_none();
+    let resets = is_outsider.then(|| Resets::of_commit(group));
     for chunk in valid.chunks(COMMAND_OFFSETS_MAX) {
         let (member, instance, generation) =
             (id.clone(), instance.clone(), generation.try_into().ok());
@@ -160,7 +162,13 @@ async fn commit(
                 Command::Kafka { group: name, command }
             }
         };
-        let Outcome::Committed(stored) = group.propose_native(command).await? else {
+        let changes = chunk.iter().map(|(_, change)| change);
+        let proposal = group.propose_native(command);
+        let outcome = match &resets {
+            Some(resets) => resets.audit(changes, proposal).await?,
+            None => proposal.await?,
+        };
+        let Outcome::Committed(stored) = outcome else {
             unreachable!("a commit returns one result per offset");
         };
         for ((index, _), stored) in chunk.iter().zip(stored) {
@@ -172,20 +180,6 @@ async fn commit(
         group.record_heartbeat(&id);
     }
     Ok(results)
-}
-
-fn offset_change(found: Found, offset: &KafkaOffset) -> PartitionResult<OffsetChange> {
-    if offset.metadata.len() > OFFSET_METADATA_BYTES_MAX {
-        return Err(ErrorCode::InvalidCommitOffsetSize);
-    }
-    Ok(OffsetChange {
-        topic: found.topic,
-        name: found.name,
-        partition: found.partition,
-        offset: Offset(offset.offset as u64),
-        leader_epoch: Some(offset.leader_epoch).filter(|epoch| *epoch >= 0),
-        metadata: offset.metadata.clone(),
-    })
 }
 
 async fn fetch(
@@ -249,19 +243,12 @@ async fn delete(
 ) -> Result<Vec<PartitionResult<()>>, Error> {
     let found = resolve(group, Operation::Read, requested).await?;
     group.linearize().await?;
-    let mut partitions = BTreeSet::new();
-    let results = group.read(|known: Option<&Group>| {
+    let (results, partitions) = group.read(|known: Option<&Group>| {
         let known = known.ok_or_else(|| group_not_found(&group.name))?;
-        let classic = classic_subscriptions(known)?;
-        let check = |found: PartitionResult<Found>| {
-            let found = found?;
-            if is_subscribed(known, &classic, &found.name) {
-                return Err(ErrorCode::GroupSubscribedToTopic);
-            }
-            partitions.insert((found.topic, found.partition));
-            Ok(())
-        };
-        Ok::<_, Error>(found.into_iter().map(check).collect())
+        let mut deletion = Deletion::new(&group.name, known)?;
+        let results =
+            found.into_iter().map(|found| deletion.add(found?).map_err(code_of)).collect();
+        Ok::<_, Error>((results, deletion.partitions))
     })?;
     if !partitions.is_empty() {
         let count = partitions.len();
@@ -273,46 +260,28 @@ async fn delete(
     Ok(results)
 }
 
-/// A partition that exists.
-struct Found {
-    topic: TopicId,
-    name: TopicName,
-    partition: PartitionId,
-}
-
-/// Authorizes and looks up each partition, in order. If a partition is unknown, refreshes the
-/// metadata once in case the topic is new. Otherwise a consumer could be told that it has no
-/// committed offset, and would reset its position.
+/// Authorizes and looks up each partition, in order. Internal topics don't exist for Kafka clients.
 async fn resolve<T>(
     group: &LocalGroup<'_>,
     operation: Operation,
     requested: &ByTopic<T>,
 ) -> Result<Vec<PartitionResult<Found>>, Error> {
     let cluster = &group.led.cluster;
-    let find_all = |machine: &Machine| {
-        let mut found = Vec::new();
-        for (name, partitions) in requested {
-            let topic = match group.session.authorize(operation, Resource::Topic(name)) {
-                Ok(()) => Ok(machine.topic_by_name(name).filter(|it| !it.id.is_internal())),
-                Err(_) => Err(ErrorCode::TopicAuthorizationFailed),
-            };
-            found.extend(partitions.iter().map(|(number, _)| find(topic?, *number)));
-        }
-        found
+    let find_topic = |(name, partitions): &(String, Vec<(i32, T)>)| {
+        let authorized = group.session.authorize(operation, Resource::Topic(name));
+        let find = |number: i32| {
+            authorized.as_ref().map_err(|_| ErrorCode::TopicAuthorizationFailed)?;
+            let number = u32::try_from(number).ok();
+            let found = number.and_then(|number| Found::find(cluster, name, number, "").ok());
+            found.ok_or(ErrorCode::UnknownTopicOrPartition)
+        };
+        Vec::from_iter(partitions.iter().map(|(number, _)| find(*number)))
     };
-    let found = find_all(&cluster.machine());
-    if !found.iter().any(|it| matches!(it, Err(ErrorCode::UnknownTopicOrPartition))) {
-        return Ok(found);
-    }
-    cluster.refresh().await?;
-    Ok(find_all(&cluster.machine()))
+    let is_unknown =
+        |found: &PartitionResult<Found>| matches!(found, Err(ErrorCode::UnknownTopicOrPartition));
+    find_all(cluster, || requested.iter().flat_map(find_topic).collect(), is_unknown).await
 }
 
-fn find(topic: Option<&Topic>, number: i32) -> PartitionResult<Found> {
-    match (topic, u32::try_from(number)) {
-        (Some(topic), Ok(number)) if (number as usize) < topic.partitions.len() => {
-            Ok(Found { topic: topic.id, name: topic.name.clone(), partition: PartitionId(number) })
-        }
-        _ => Err(ErrorCode::UnknownTopicOrPartition),
-    }
+fn code_of(error: Error) -> ErrorCode {
+    error.error_code().unwrap_or(ErrorCode::UnknownServerError)
 }
