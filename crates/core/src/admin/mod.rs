@@ -13,11 +13,10 @@ mod leaders;
 mod topics;
 mod view;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tidelog_state::metadata::{Command, ConfigScope, Machine, Outcome, Topic};
+use tidelog_state::metadata::{ConfigScope, Machine};
 pub use tidelog_state::metadata::{
     ConfigSource, ConfigSpec, ConfigType, REPLICATION_FACTOR_MAX, ScopedConfig,
 };
@@ -25,11 +24,10 @@ use tidelog_types::ErrorCode;
 use tokio::time::Instant;
 
 pub use self::leaders::QuorumInfo;
-pub use self::topics::{ConfigChanges, Placement, TopicInfo};
 pub use self::view::{AdminView, BrokerInfo, PartitionInfo};
-use crate::cluster::{Cluster, rejected, unknown_topic};
-use crate::security::call_limits::Class;
-use crate::{Error, GaugeGuard, Session, limits};
+use crate::topics::changes::find_topic;
+pub use crate::topics::changes::{ConfigChanges, Placement, TopicInfo};
+use crate::{Error, Session, limits};
 
 /// The shortest timeout of an admin request. Even the fastest metadata change needs a round trip to
 /// the controller and a disk sync.
@@ -77,31 +75,6 @@ impl Admin {
             ms => Ok(u32::try_from(ms).unwrap_or(u32::MAX)),
         }
     }
-
-    /// Prepares for a metadata change. Counts it against the limit of concurrent admin calls, and
-    /// catches up with the controller so that the change is checked against the latest metadata.
-    async fn begin(&self) -> Result<(Arc<Cluster>, GaugeGuard), Error> {
-        self.remaining_ms()?;
-        let permit = self.session.admit(Class::Admin)?;
-        let cluster = self.session.core.cluster()?;
-        cluster.catch_up(self.deadline).await?;
-        Ok((cluster, permit))
-    }
-
-    /// Validates a command by applying it to a copy of the metadata. Call this before proposing the
-    /// command, because the metadata log also stores commands that end up rejected. Without the
-    /// check, a client could write a huge invalid command to that log.
-    fn preview(&self, cluster: &Cluster, command: &Command) -> Result<(Outcome, Machine), Error> {
-        let machine = cluster.machine();
-        machine.admit(command).map_err(rejected)?;
-        machine.preview(command, self.session.core.now()).map_err(rejected)
-    }
-}
-
-/// Looks up a live topic that is not internal.
-fn find_topic<'a>(machine: &'a Machine, name: &str) -> Result<&'a Topic, Error> {
-    let found = machine.topic_by_name(name).filter(|topic| !topic.id.is_internal());
-    found.ok_or_else(|| unknown_topic(name))
 }
 
 /// The configs of a topic, or the cluster-wide defaults if `topic` is `None`.

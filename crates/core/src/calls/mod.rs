@@ -116,24 +116,12 @@ calls! {
     /// Aborts a transaction that only a partition knows.
     abort_orphaned_transaction(AbortOrphanedTransactionRequest) -> AbortOrphanedTransactionResponse
         = orphans::abort, Admin;
-    /// Creates topics.
-    create_topics(CreateTopicsRequest) -> CreateTopicsResponse = Self::handle_create_topics, Admin;
-    /// Adds partitions to topics.
-    create_partitions(CreatePartitionsRequest) -> CreatePartitionsResponse
-        = Self::handle_create_partitions, Admin;
-    /// Deletes topics.
-    delete_topics(DeleteTopicsRequest) -> DeleteTopicsResponse = Self::handle_delete_topics, Admin;
-    /// Changes topic configs.
-    alter_configs(AlterConfigsRequest) -> AlterConfigsResponse = Self::handle_alter_configs, Admin;
     /// Deletes the records before an offset.
     trim_partitions(TrimPartitionsRequest) -> TrimPartitionsResponse
         = Self::handle_trim_partitions, Admin;
     /// Changes a topic's replication factor.
     set_replication_factor(SetReplicationFactorRequest) -> SetReplicationFactorResponse
         = Self::handle_set_replication_factor, Admin;
-    /// Changes the cluster-wide topic defaults.
-    alter_topic_defaults(AlterTopicDefaultsRequest) -> AlterTopicDefaultsResponse
-        = Self::handle_alter_topic_defaults, Admin;
     /// Transfers the leadership of partitions.
     transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse
         = Self::handle_transfer_leader, Admin;
@@ -155,6 +143,23 @@ calls! {
         = Self::handle_finalize_upgrade, Admin;
     /// Changes this broker's log filter.
     set_log_level(SetLogLevelRequest) -> SetLogLevelResponse = Self::handle_set_log_level;
+}
+
+// The calls that change a topic audit each change themselves.
+calls! {
+    run;
+    /// Creates topics.
+    create_topics(CreateTopicsRequest) -> CreateTopicsResponse = Self::handle_create_topics, Admin;
+    /// Adds partitions to topics.
+    create_partitions(CreatePartitionsRequest) -> CreatePartitionsResponse
+        = Self::handle_create_partitions, Admin;
+    /// Deletes topics.
+    delete_topics(DeleteTopicsRequest) -> DeleteTopicsResponse = Self::handle_delete_topics, Admin;
+    /// Changes topic configs.
+    alter_configs(AlterConfigsRequest) -> AlterConfigsResponse = Self::handle_alter_configs, Admin;
+    /// Changes the cluster-wide topic defaults.
+    alter_topic_defaults(AlterTopicDefaultsRequest) -> AlterTopicDefaultsResponse
+        = Self::handle_alter_topic_defaults, Admin;
 }
 
 // The calls that change a queue audit the change themselves.

@@ -7,6 +7,7 @@ use tracing::info;
 
 use crate::Session;
 use crate::auth::{Operation, Resource};
+use crate::cluster::rejected;
 use crate::cluster::unexpected;
 use crate::request::admin_deadline;
 
@@ -29,7 +30,7 @@ impl Session {
         // Validate the command before proposing it. Even a rejected command is stored in the
         // metadata log, and an older broker that cannot decode it would stop applying that log. For
         // the same reason, propose nothing if the level is unchanged.
-        self.rehearse(&machine, &command)?;
+        machine.dry_run(&command, self.core.now()).map_err(rejected)?;
         if level != previous && !request.validate_only {
             match cluster.propose(&command, deadline).await? {
                 Outcome::FeatureLevel { .. } => {}

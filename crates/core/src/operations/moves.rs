@@ -6,6 +6,7 @@ use tidelog_types::BrokerId;
 use tracing::info;
 
 use crate::auth::{Operation, Resource};
+use crate::cluster::rejected;
 use crate::cluster::{Cluster, unexpected};
 use crate::request::{admin_deadline, at_most};
 use crate::{Session, limits};
@@ -26,7 +27,7 @@ impl Session {
         let command = Command::MovePartitions { moves };
         let outcome = if request.validate_only {
             cluster.catch_up(deadline).await?;
-            self.rehearse(&cluster.machine(), &command)?
+            cluster.machine().dry_run(&command, self.core.now()).map_err(rejected)?
         } else {
             cluster.propose(&command, deadline).await?
         };

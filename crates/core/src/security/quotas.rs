@@ -109,10 +109,6 @@ impl Session {
         self.add_usage(key, -(amount as f64));
     }
 
-    pub(crate) fn has_quota(&self, key: QuotaKey) -> bool {
-        self.login.usage.is_some() && quota(&self.core, self.login.user(), key).is_some()
-    }
-
     /// Waits until the caller is within the rate `key`. Fails at once if that would take beyond
     /// `deadline`.
     pub(crate) async fn wait_for_quota(

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
+use crate::cluster::rejected;
 use crate::queues::{
     DeadLetterTarget, QualifiedName, Queue, QueueSettings, Start, exchange_resource, group_name,
     topic_name,
@@ -208,7 +209,7 @@ impl Queues {
             ((session.core.env.node.entropy)() as u32, cluster.dead_brokers());
         // Keep an invalid topic out of the metadata log.
         if tidelog_types::TopicName::new(&new.topic).is_err() || new.partitions.is_some() {
-            session.rehearse(&cluster.machine(), &topic.command(id))?;
+            cluster.machine().dry_run(&topic.command(id), session.core.now()).map_err(rejected)?;
         }
         session
             .wait_for_quota(QuotaKey::CreationRate, Instant::now() + limits::QUOTA_WAIT_MAX)

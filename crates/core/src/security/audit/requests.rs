@@ -1,6 +1,6 @@
 //! Describes the administrative requests for the audit log.
 
-use tidelog_proto::v1::{self, ConfigValue, Error};
+use tidelog_proto::v1::{self, Error};
 use tidelog_state::metadata::SecurityChange;
 
 use super::changes::Change;
@@ -38,18 +38,6 @@ macro_rules! audited {
 }
 
 audited! {
-    CreateTopicsRequest -> CreateTopicsResponse unless validate_only:
-        |it| &it.topics, |new| Change::topic("CreateTopic", &new.name, configs(&new.configs)),
-        error v1::CreateTopicsResult { result: Some(v1::create_topics_result::Result::Error(error)) } => error;
-    CreatePartitionsRequest -> CreatePartitionsResponse unless validate_only:
-        |it| &it.topics, |new| Change::topic("CreatePartitions", &new.topic, format!("partitions={}", new.partitions)),
-        error v1::CreatePartitionsResult { error: Some(error) } => error;
-    DeleteTopicsRequest -> DeleteTopicsResponse:
-        |it| &it.topics, |name| Change::topic("DeleteTopic", name, ""),
-        error v1::DeleteTopicsResult { error: Some(error) } => error;
-    AlterConfigsRequest -> AlterConfigsResponse unless validate_only:
-        |it| &it.topics, |one| Change::topic("AlterConfigs", &one.topic, configs(&one.configs)),
-        error v1::AlterConfigsResult { error: Some(error) } => error;
     TrimPartitionsRequest -> TrimPartitionsResponse:
         |it| &it.items,
         |one| Change::topic("TrimPartition", &one.topic, format!("partition={} before={}", one.partition, one.before_offset)),
@@ -62,8 +50,6 @@ audited! {
         |one| Change::topic("MovePartition", &one.topic, format!("partition={} replicas={:?}", one.partition, one.replicas));
     SetReplicationFactorRequest -> SetReplicationFactorResponse unless validate_only:
         |it| [()], |()| Change::topic("SetReplicationFactor", &it.topic, format!("factor={}", it.replication_factor));
-    AlterTopicDefaultsRequest -> AlterTopicDefaultsResponse unless validate_only:
-        |it| [()], |()| Change::cluster("AlterConfigs", configs(&it.configs));
     RebalancePartitionsRequest -> RebalancePartitionsResponse unless validate_only:
         |it| [()], |()| Change::cluster("RebalancePartitions", "");
     UnsafeRecoverRequest -> UnsafeRecoverResponse unless validate_only:
@@ -89,10 +75,6 @@ audited! {
         |it| &it.targets,
         |one| offsets("SeekGroup", &it.group_id, &one.topic, format!("partition={} offset={}", one.partition, one.offset)),
         error v1::SeekGroupResult { result: Some(v1::seek_group_result::Result::Error(error)) } => error;
-}
-
-fn configs(configs: &[ConfigValue]) -> String {
-    format_configs(configs.iter().map(|it| (it.name.as_str(), it.value.as_deref())))
 }
 
 /// Formats config changes as in `retention.ms=1000 segment.ms=(unset)`.
