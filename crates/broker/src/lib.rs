@@ -34,6 +34,8 @@ mod http;
 mod kafka;
 mod listener;
 pub mod logging;
+#[doc(hidden)]
+pub mod positions;
 mod registry;
 mod sqs;
 

@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use jiff::tz::TimeZone;
 use tidelog_core::config::parse_duration;
 use tidelog_core::{Error, Session, invalid, limits};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     self, Isolation, ListedOffset, OffsetBound, describe_topics_result, list_offsets_result,
 };
+use tidelog_types::Offset;
 use tidelog_types::{ErrorCode, Timestamp};
 
 use super::format;
+use crate::positions::{To, check_offset};
 
 pub(super) const START: Spec = Spec::Bound(OffsetBound::Earliest as i32);
 pub(super) const END: Spec = Spec::Bound(OffsetBound::Latest as i32);
@@ -166,29 +169,30 @@ pub(super) fn check_exact(
     topic: &str,
     partition: u32,
 ) -> Result<(), Error> {
-    match wanted {
-        Spec::Offset(offset) if offset != found => {
-            let side = if offset > found { "ends" } else { "starts" };
-            Err(invalid(format!(
-                "offset {offset} is out of range: {topic}/{partition} {side} at {found}"
-            )))
-        }
-        _ => Ok(()),
-    }
+    let Spec::Offset(offset) = wanted else { return Ok(()) };
+    let [offset, found] = [offset, found].map(|wire| Offset(wire.cast_unsigned()));
+    check_offset(offset, found..=found, format_args!("{topic}/{partition}")).map_err(invalid)
 }
 
-/// Reads a position as the command line does. The `@` before a time is optional.
+/// Reads a position as the command line does, except that a relative time needs no `@`. A time
+/// without a zone is in UTC, as on the console's pages.
 pub(super) fn position(text: &str, now: Timestamp) -> Result<Spec, Error> {
     let text = text.trim();
-    match text {
-        "start" | "earliest" => Ok(START),
-        "end" | "latest" => Ok(END),
-        _ if text.bytes().all(|it| it.is_ascii_digit()) => text.parse().ok().map(Spec::Offset).ok_or(()),
-        _ => time(text.trim_start_matches('@'), now).map(Spec::TimeMs).ok_or(()),
-    }
-    .map_err(|()| {
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
+    let moment = || text.parse().ok().filter(|_| !is_number).map(To::Time);
+    let spec = match text.parse().ok().or_else(moment) {
+        Some(To::Start) => Some(START),
+        Some(To::End) => Some(END),
+        Some(To::Offset(offset)) => (offset >= 0).then_some(Spec::Offset(offset)),
+        Some(To::Time(moment)) => {
+            moment.resolve(now, &TimeZone::UTC).ok().map(|time| Spec::TimeMs(time.0.max(0)))
+        }
+        None => None,
+    };
+    spec.ok_or_else(|| {
         invalid(format!(
-            "\"{text:.60}\" is not a position: use start, end, an offset, a time such as 2026-01-31T09:00, or an age such as -15m"
+            "\"{text:.60}\" is not a position: use start, end, an offset, a time such as \
+             2026-01-31T09:00, or an age such as -15m"
         ))
     })
 }
@@ -201,16 +205,6 @@ pub(super) fn position_text(position: Spec) -> String {
         START => "start".to_owned(),
         Spec::Bound(_) => "end".to_owned(),
     }
-}
-
-/// A time without a zone is in UTC, as on the console's pages.
-fn time(text: &str, now: Timestamp) -> Option<i64> {
-    if let Some(age) = text.strip_prefix('-') {
-        let age = i64::try_from(parse_duration(age).ok()?.as_millis()).ok()?;
-        return Some(now.0.saturating_sub(age).max(0));
-    }
-    let in_utc = || jiff::tz::TimeZone::UTC.to_timestamp(text.parse().ok()?).ok();
-    text.parse::<jiff::Timestamp>().ok().or_else(in_utc).map(|time| time.as_millisecond().max(0))
 }
 
 /// Writes offsets for a URL or a form, as `NAME:OFFSET,...`.
@@ -244,6 +238,10 @@ mod tests {
             ("earliest", "start"),
             (" end ", "end"),
             ("42", "42"),
+            ("beginning", "start"),
+            ("now", "@1970-01-01T02:00:00.000Z"),
+            ("+5m", "@1970-01-01T02:05:00.000Z"),
+            ("@1700000000", "@2023-11-14T22:13:20.000Z"),
             ("-1h", "@1970-01-01T01:00:00.000Z"),
             ("@-99999d", "@1970-01-01T00:00:00.000Z"),
             ("2026-01-31 09:00", "@2026-01-31T09:00:00.000Z"),

@@ -7,11 +7,13 @@ use tidelog_core::{Error, invalid};
 use tidelog_proto::v1::{
     DescribeGroupResponse, Isolation, SeekGroupRequest, SeekTarget, seek_group_result,
 };
+use tidelog_types::Offset;
 
 use super::groups::{describe, positions};
 use crate::console::call::{Call, Outcome, Reply, first_error};
 use crate::console::command::Command;
 use crate::console::{format, offsets};
+use crate::positions::{Reset, ResetPreview};
 
 /// The most partitions that a preview lists.
 const ROWS_MAX: usize = 200;
@@ -44,22 +46,31 @@ async fn plan(call: &Call, group: &DescribeGroupResponse) -> Result<Value, Error
     let partitions = Vec::from_iter(positions.keys().copied());
     let ranges =
         offsets::ranges_from(&call.session, &partitions, to, Isolation::ReadCommitted).await?;
-    let (mut rows, mut targets, mut skipped, mut repeated) = (Vec::new(), Vec::new(), 0, 0);
+    let mut preview = ResetPreview::default();
     for (((topic, partition), position), range) in positions.iter().zip(ranges) {
         let offset = range?.start;
         offsets::check_exact(to, offset, topic, *partition)?;
-        let change = position.committed.map(|committed| offset - committed);
-        skipped += change.unwrap_or(0).max(0);
-        repeated -= change.unwrap_or(0).min(0);
-        targets.push((format!("{topic}/{partition}"), offset));
-        rows.push(json!({"topic": topic, "partition": partition, "committed": position.committed, "new": offset, "change": change}));
+        let committed = position.committed.and_then(Offset::from_wire);
+        preview.add(topic, *partition, committed, Offset(offset.cast_unsigned()));
     }
-    rows.truncate(ROWS_MAX);
+    let resets = preview.resets();
+    let rows = Vec::from_iter(resets.iter().take(ROWS_MAX).map(row));
+    let target =
+        |reset: &Reset| (format!("{}/{}", reset.topic, reset.partition), reset.new.to_wire());
     let to = offsets::position_text(to);
     Ok(json!({
-        "rows": rows, "partitions": targets.len(), "skipped": skipped, "repeated": repeated,
-        "offsets": offsets::encode(targets), "command": command(call, &to).to_string(), "to": to,
+        "rows": rows, "partitions": resets.len(),
+        "skipped": preview.skipped(), "repeated": preview.repeated(),
+        "offsets": offsets::encode(resets.iter().map(target)),
+        "command": command(call, &to).to_string(), "to": to,
     }))
+}
+
+fn row(reset: &Reset) -> Value {
+    json!({
+        "topic": reset.topic, "partition": reset.partition, "change": reset.change(),
+        "committed": reset.committed.map(Offset::to_wire), "new": reset.new.to_wire(),
+    })
 }
 
 fn command(call: &Call, to: &str) -> Command {

@@ -1,9 +1,9 @@
 //! Arguments of `tidelog consume` and `tidelog tail`.
 
 use clap::Args;
+use tidelog_broker::positions::{From, Until};
 use tidelog_types::TopicName;
 
-use crate::terminal::position::{From, Until};
 use crate::terminal::record::Template;
 
 /// Arguments of `tidelog consume`.

@@ -1,5 +1,7 @@
 //! Builds a reader from `--from`, `--until` and `-p`.
 
+use tidelog_broker::positions::Moment;
+use tidelog_broker::positions::{From, Until};
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Until as ReadUntil};
 use tidelog_types::{Offset, TopicPartition};
@@ -8,8 +10,7 @@ use super::args::ConsumeArgs;
 use super::bounded::BoundedReader;
 use crate::connection::offsets::last_records;
 use crate::connection::{offsets, select_partitions};
-use crate::terminal::moment::{Moment, now};
-use crate::terminal::position::{From, Until};
+use crate::terminal::moment::now;
 use crate::terminal::{Failure, Globals, Zone};
 
 /// Builds a reader for the partitions and range that `args` selects.
@@ -72,7 +73,7 @@ async fn starts(
         From::Start => Position::Earliest,
         From::End => Position::Latest,
         From::Offset(offset) => Position::Offset(*offset),
-        From::Time(moment) => Position::Timestamp(moment.timestamp(zone)?),
+        From::Time(moment) => Position::Timestamp(zone.resolve(moment)?),
         From::Last(count) => {
             let ranges = last_records(client, partitions, *count).await?;
             return Ok(ranges.iter().map(|range| Position::Offset(range.start)).collect());
@@ -89,7 +90,7 @@ pub(super) async fn ends(
     partitions: &[TopicPartition],
     zone: Zone,
 ) -> Result<Vec<(TopicPartition, Offset)>, Failure> {
-    let time = moment.timestamp(zone)?;
+    let time = zone.resolve(moment)?;
     if time > now() {
         let problem = format!("--until {} is in the future", zone.show(time));
         return Err(Failure::usage(problem)

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use tidelog_broker::positions::{From, Until};
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Consumer};
 use tidelog_types::{Offset, TopicPartition};
@@ -10,7 +11,6 @@ use tidelog_types::{Offset, TopicPartition};
 use super::args::ConsumeArgs;
 use super::begin;
 use crate::connection::offsets;
-use crate::terminal::position::{From, Until};
 use crate::terminal::{Failure, Zone};
 
 /// The offset at which `--until` stops in each partition. A partition is finished when this group

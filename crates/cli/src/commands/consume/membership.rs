@@ -1,11 +1,11 @@
 //! Validates `-g`, `--instance` and `--from`, and configures a group consumer from them.
 
+use tidelog_broker::positions::From;
 use tidelog_client::{Client, ConsumerBuilder, StartPolicy};
 use tidelog_types::{GroupName, InstanceId};
 
 use super::args::ConsumeArgs;
 use crate::commands::group::{group_name, instance_id};
-use crate::terminal::position::From;
 use crate::terminal::{Failure, Zone};
 
 /// The group to join, and this member's settings.
@@ -58,7 +58,7 @@ fn start(from: &From, zone: Zone) -> Result<StartPolicy, Failure> {
     let offset = match from {
         From::Start => return Ok(StartPolicy::Earliest),
         From::End => return Ok(StartPolicy::Latest),
-        From::Time(moment) => return Ok(StartPolicy::Timestamp(moment.timestamp(zone)?)),
+        From::Time(moment) => return Ok(StartPolicy::Timestamp(zone.resolve(moment)?)),
         From::Offset(offset) => offset.to_string(),
         From::Last(count) => format!("-{count}"),
     };

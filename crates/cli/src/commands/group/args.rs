@@ -3,10 +3,10 @@
 use std::str::FromStr;
 
 use clap::{Args, Subcommand};
+use tidelog_broker::positions::To;
 use tidelog_types::{PartitionId, TopicName, TopicPartition};
 
 use crate::commands::partition::topic_partition;
-use crate::terminal::position::To;
 
 /// Inspect and delete consumer groups, and reset their offsets.
 #[derive(Debug, Subcommand)]

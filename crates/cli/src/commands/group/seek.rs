@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use serde::Serialize;
+use tidelog_broker::positions::{Reset, ResetPreview, To, check_offset};
 use tidelog_client::admin::{Admin, OffsetAt, OffsetChange, PerItem};
 use tidelog_client::{Client, Position};
 use tidelog_types::{ErrorCode, GroupName, Offset, TopicPartition};
@@ -11,7 +12,6 @@ use tidelog_types::{ErrorCode, GroupName, Offset, TopicPartition};
 use super::args::{SeekArgs, Selector};
 use super::name::group_name;
 use crate::connection::{connect, select_partitions};
-use crate::terminal::position::To;
 use crate::terminal::{Column, Failure, Globals, Outcomes, Zone, confirm, or_dash, plural};
 
 /// Tells the user that a validation error left all offsets unchanged.
@@ -85,7 +85,7 @@ pub(crate) fn position(to: &To, zone: Zone) -> Result<Position, Failure> {
             Failure::usage(format!("offset {number} is negative ({code})"))
                 .next_step("use --to start for the earliest offset")
         })?),
-        To::Time(moment) => Position::Timestamp(moment.timestamp(zone)?),
+        To::Time(moment) => Position::Timestamp(zone.resolve(moment)?),
     })
 }
 
@@ -145,22 +145,21 @@ async fn check_starts(
 ) -> Result<(), Failure> {
     let items = plan.iter().map(|(at, _)| (at.clone(), OffsetAt::Earliest));
     for (at, listed) in admin.list_offsets(items).await {
-        let start = listed?.offset;
-        if offset < start {
-            let code = ErrorCode::OffsetOutOfRange;
-            let below =
-                format!("offset {offset} is below the log start offset {start} of {at} ({code})");
-            return Err(Failure::new(below).next_step(format!("{UNCHANGED}: use --to start")));
-        }
+        // The dry run has checked the end of the log.
+        check_offset(offset, listed?.offset..=Offset(u64::MAX), &at).map_err(|problem| {
+            Failure::new(format!("{problem} ({})", ErrorCode::OffsetOutOfRange))
+                .next_step(format!("{UNCHANGED}: use --to start"))
+        })?;
     }
     Ok(())
 }
 
 fn consequence(group: &GroupName, plan: &[(TopicPartition, OffsetChange)]) -> String {
-    let one = |(at, reset): &(TopicPartition, OffsetChange)| {
-        format!("{at} {} -> {}", or_dash(reset.before), reset.offset)
-    };
-    let named: Vec<String> = plan.iter().take(NAMED_MAX).map(one).collect();
+    let mut preview = ResetPreview::default();
+    for (at, reset) in plan {
+        preview.add(at.topic.as_str(), at.partition.0, reset.before, reset.offset);
+    }
+    let named = Vec::from_iter(preview.resets().iter().take(NAMED_MAX).map(Reset::to_string));
     let more = match plan.len().saturating_sub(NAMED_MAX) {
         0 => String::new(),
         more => format!(" and {more} more"),
@@ -169,7 +168,11 @@ fn consequence(group: &GroupName, plan: &[(TopicPartition, OffsetChange)]) -> St
         true => format!("this sets the initial offsets of group {group}"),
         false => format!("this resets the offsets of group {group}"),
     };
-    format!("{does}: {}{more}", named.join(", "))
+    let effects = [("skips", preview.skipped()), ("repeats", preview.repeated())];
+    let effects = effects.into_iter().filter(|(_, count)| *count > 0);
+    let effects: String =
+        effects.map(|(verb, count)| format!("; it {verb} {}", plural(count, "record"))).collect();
+    format!("{does}: {}{more}{effects}", named.join(", "))
 }
 
 impl OffsetReset {

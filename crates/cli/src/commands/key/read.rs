@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::ops::Bound;
 
 use clap::Args;
+use tidelog_broker::positions::Moment;
 use tidelog_client::Client;
 use tidelog_client::keys::{Change, Keys, Token};
 use tidelog_types::{PartitionId, TopicName};
 
 use super::bytes;
 use crate::commands::consume::{RecordFormat, Sink, consumed};
-use crate::terminal::moment::Moment;
 use crate::terminal::{Failure, Globals, Interrupt, warn};
 
 /// The topic of a read, and which writes the read must see.
@@ -145,7 +145,8 @@ pub(super) async fn history(
     client: &Client,
     args: HistoryArgs,
 ) -> Result<(), Failure> {
-    let time = |moment: Option<Moment>| moment.map(|it| it.timestamp(globals.zone())).transpose();
+    let time =
+        |moment: Option<Moment>| moment.map(|moment| globals.zone().resolve(&moment)).transpose();
     let times = (
         time(args.since)?.map_or(Bound::Unbounded, Bound::Included),
         time(args.until)?.map_or(Bound::Unbounded, Bound::Excluded),

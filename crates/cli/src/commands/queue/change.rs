@@ -2,13 +2,13 @@
 
 use clap::Args;
 use serde::Serialize;
+use tidelog_broker::positions::To;
 use tidelog_client::Client;
 use tidelog_client::queue::Queue;
 use tidelog_types::PartitionId;
 
 use super::Target;
 use crate::commands::group::seek::position;
-use crate::terminal::position::To;
 use crate::terminal::{Failure, Globals, Page, confirm, plural};
 
 /// Arguments of `queue seek`.

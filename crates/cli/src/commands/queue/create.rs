@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use tidelog_broker::positions::To;
 use tidelog_client::Client;
 use tidelog_client::queue::NewQueue;
 
 use super::show::Definition;
 use crate::commands::group::seek::position;
-use crate::terminal::position::To;
 use crate::terminal::{Failure, Globals, Page, parse_duration};
 
 /// Arguments of `queue create`.

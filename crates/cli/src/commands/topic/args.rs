@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use tidelog_broker::positions::To;
 use tidelog_types::TopicName;
 
 use super::config_value::normalize;
 use crate::commands::backup::{ExportArgs, ImportArgs};
 use crate::terminal::parse_duration;
-use crate::terminal::position::To;
 
 /// Create, list, describe, configure and delete topics.
 #[derive(Debug, Subcommand)]

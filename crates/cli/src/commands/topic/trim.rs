@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
+use tidelog_broker::positions::To;
 use tidelog_client::Client;
 use tidelog_client::admin::OffsetAt;
 use tidelog_types::{ErrorCode, Offset, TopicPartition};
 
 use super::args::TrimArgs;
 use crate::connection::{connect, offsets, select_partitions};
-use crate::terminal::position::To;
 use crate::terminal::{Column, Failure, Globals, Outcomes, confirm, plural};
 
 /// The planned trim of one partition.
@@ -107,7 +107,7 @@ async fn plan(
             vec![offset.ok_or_else(negative)?; partitions.len()]
         }
         To::Time(moment) => {
-            let time = moment.timestamp(globals.zone())?;
+            let time = globals.zone().resolve(moment)?;
             offsets::list(client, &partitions, OffsetAt::Timestamp(time)).await?
         }
     };

@@ -27,7 +27,8 @@ const RECENT: Range<i128> = 1_000_000_000..4_102_444_800;
 ///
 /// # Errors
 /// When the unit is ambiguous, or the time does not fit 64 bits of milliseconds.
-pub(crate) fn parse(text: &str) -> Option<Result<Timestamp, String>> {
+#[must_use]
+pub fn parse(text: &str) -> Option<Result<Timestamp, String>> {
     let with_unit = |(name, nanos)| Some((text.strip_suffix(name)?, Some(nanos)));
     let (number, unit) = UNITS.into_iter().find_map(with_unit).unwrap_or((text, None));
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));

@@ -4,11 +4,11 @@ use std::str::FromStr;
 
 use tidelog_types::Offset;
 
-use crate::terminal::moment::Moment;
+use super::Moment;
 
 /// Where to start reading in each partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum From {
+pub enum From {
     /// At the earliest retained record.
     Start,
     /// After the last record.
@@ -23,7 +23,7 @@ pub(crate) enum From {
 
 /// Where to stop reading in each partition (exclusive).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Until {
+pub enum Until {
     /// At the end offset as of the start of the command.
     End,
     /// At an offset.
@@ -34,7 +34,7 @@ pub(crate) enum Until {
 
 /// The target of an offset reset or a trim in each partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum To {
+pub enum To {
     /// At the earliest retained record.
     Start,
     /// After the last record.
