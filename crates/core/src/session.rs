@@ -127,11 +127,10 @@ impl Session {
 
     /// Rejects the call unless the caller's credential is still valid, and the caller may perform
     /// `operation` on `resource`.
-    pub(crate) fn authorize(
-        &self,
-        operation: Operation,
-        resource: Resource<'_>,
-    ) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// The protocol's error for the denial, which also leaves an audit event.
+    pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
         self.check_login()?;
         self.conclude(self.verdict(operation, resource), operation, resource)
     }

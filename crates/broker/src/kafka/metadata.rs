@@ -56,7 +56,7 @@ pub(super) async fn metadata(
         match request.topics.filter(|topics| cx.version > 0 || !topics.is_empty()) {
             None => cx.session.all_topic_layouts().await?.into_iter().map(describe_topic).collect(),
             Some(requested) => {
-                let requested = distinct(requested);
+                let requested = distinct_topics(requested);
                 let mut layouts = cx.session.topic_layouts(&requested).await?;
                 if request.allow_auto_topic_creation && cx.core.kafka_config().auto_create_topics {
                     create_missing(cx, &requested, &mut layouts).await;
@@ -147,7 +147,7 @@ const fn node_id(id: BrokerId) -> i32 {
 
 /// Removes repeated topics from a request. Otherwise a small request could cause a huge response by
 /// naming a large topic many times.
-fn distinct(requested: Vec<MetadataRequestTopic>) -> Vec<TopicRef> {
+fn distinct_topics(requested: Vec<MetadataRequestTopic>) -> Vec<TopicRef> {
     let topic_ref = |topic: MetadataRequestTopic| match topic.topic_id {
         Uuid(0) => TopicRef::Name(topic.name.unwrap_or_default()),
         Uuid(id) => TopicRef::Id(TopicId(id)),

@@ -1,9 +1,11 @@
 //! The paths of the REST API, and their handlers.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use futures_util::future::BoxFuture;
 use hyper::{Method, Uri};
+use matchit::Router;
 
 use super::request::Request;
 use super::{Failure, Outcome, schemas, settings, subjects};
@@ -50,6 +52,20 @@ static ROUTES: &[(Method, &str, Handler)] = routes! {
     DELETE "/mode/{subject}" => settings::delete_mode,
 };
 
+/// The methods of each path. This is axum's router without its services, because a request must be
+/// authenticated and counted before it is routed.
+static ROUTER: LazyLock<Router<Vec<(Method, Handler)>>> = LazyLock::new(|| {
+    let mut methods = BTreeMap::<_, Vec<_>>::new();
+    for (method, path, handler) in ROUTES {
+        methods.entry(*path).or_default().push((method.clone(), *handler));
+    }
+    let mut router = Router::new();
+    for (path, methods) in methods {
+        router.insert(path, methods).expect("the paths don't conflict");
+    }
+    router
+});
+
 /// Lists the registry's routes as `METHOD PATH`, so that a test can check the access to each.
 #[doc(hidden)]
 #[must_use]
@@ -63,25 +79,15 @@ pub(super) fn find(
     method: &Method,
     uri: &Uri,
 ) -> Result<(Handler, BTreeMap<String, String>), Failure> {
-    let segments = |path| Vec::from_iter(str::split_terminator(path, '/').skip(1));
-    let given = segments(uri.path());
-    let matches = |pattern: &[&str]| {
-        let fits =
-            |(expected, given): (&&str, &&str)| expected.starts_with('{') || expected == given;
-        pattern.len() == given.len() && pattern.iter().zip(&given).all(fits)
-    };
-    let routes = Vec::from_iter(ROUTES.iter().filter(|route| matches(&segments(route.1))));
-    let Some((_, pattern, handler)) = routes.iter().find(|route| route.0 == method) else {
-        return Err(match routes.is_empty() {
-            // Serializers probe for newer features, such as /associations, and go on after a 404.
-            true => Failure::new(404, "there is nothing at this URL"),
-            false => Failure::new(405, "this URL does not take this method"),
-        });
-    };
+    let path = uri.path().strip_suffix('/').filter(|path| !path.is_empty()).unwrap_or(uri.path());
+    // Serializers probe for newer features, such as /associations, and go on after a 404.
+    let found = ROUTER.at(path).map_err(|_| Failure::new(404, "there is nothing at this URL"))?;
+    let route = found.value.iter().find(|(accepted, _)| accepted == method);
+    let (_, handler) =
+        route.ok_or_else(|| Failure::new(405, "this URL does not take this method"))?;
     let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned();
     let mut params = BTreeMap::from_iter(query.filter(|(name, _)| !name.starts_with('{')));
-    let variables = segments(pattern).into_iter().zip(given).filter(|it| it.0.starts_with('{'));
-    params.extend(variables.map(|(name, value)| (name.to_owned(), decode(value))));
+    params.extend(found.params.iter().map(|(name, value)| (format!("{{{name}}}"), decode(value))));
     Ok((*handler, params))
 }
 

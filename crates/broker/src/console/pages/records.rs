@@ -66,10 +66,11 @@ async fn list(call: &Call, topic: &TopicDescription) -> Result<Value, Error> {
     }
     online.retain(|_, log| !log.is_empty());
     let partitions = Vec::from_iter(online.keys().copied());
-    let ends = offsets::ranges(&call.session, &topic.name, &partitions, END).await?;
-    let mut variables = page(call, &topic.name, &partitions, from, view::row).await?;
-    variables["held_back"] =
-        json!(ends.iter().map(|(it, range)| (online[it].end - range.end).max(0)).sum::<i64>());
+    let committed = look_up(call, &topic.name, &partitions, from.unwrap_or(START)).await?;
+    let held_back = committed.iter().map(|(number, range)| (online[number].end - range.end).max(0));
+    let held_back: i64 = held_back.sum();
+    let mut variables = page_of(call, &topic.name, committed, from, view::row).await?;
+    variables["held_back"] = json!(held_back);
     variables["offline"] = json!(offline);
     let from = from.map_or(format!("-{PAGE_ROWS}"), offsets::position_text);
     (variables["query"], variables["command"]) =
@@ -86,9 +87,20 @@ pub(super) async fn page(
     from: Option<Spec>,
     to_row: ToRow,
 ) -> Result<Value, Error> {
+    let ranges = look_up(call, topic, partitions, from.unwrap_or(START)).await?;
+    page_of(call, topic, ranges, from, to_row).await
+}
+
+async fn page_of(
+    call: &Call,
+    topic: &str,
+    ranges: Ranges,
+    from: Option<Spec>,
+    to_row: ToRow,
+) -> Result<Value, Error> {
     let order = if from.is_some() { Order::OldestFirst } else { Order::NewestFirst };
-    let merged = &partitions[..partitions.len().min(MERGED_PARTITIONS_MAX)];
-    let ranges = unread(call, topic, merged, from.unwrap_or(START), order).await?;
+    let merged = (ranges.len() > MERGED_PARTITIONS_MAX).then_some(MERGED_PARTITIONS_MAX);
+    let ranges = unread(call, ranges.into_iter().take(MERGED_PARTITIONS_MAX).collect(), order)?;
     let page = read_page(&call.session, topic, ranges, order, to_row).await?;
     let cursor = page
         .rest
@@ -96,24 +108,28 @@ pub(super) async fn page(
         .map(|(partition, rest)| (partition, if from.is_some() { rest.start } else { rest.end }));
     Ok(json!({
         "rows": page.rows, "cursor": offsets::encode(cursor), "is_newest_first": from.is_none(),
-        "merged": (merged.len() < partitions.len()).then_some(merged.len()),
+        "merged": merged,
     }))
 }
 
-async fn unread(
+/// The committed offsets from `from` on. A cursor replaces that position.
+async fn look_up(
     call: &Call,
     topic: &str,
     partitions: &[u32],
     from: Spec,
-    order: Order,
 ) -> Result<Ranges, Error> {
-    let Some(cursor) = Some(call.params.text("cursor")).filter(|it| !it.is_empty()) else {
-        return offsets::ranges(&call.session, topic, partitions, from).await;
+    let from = if call.params.text("cursor").is_empty() { from } else { START };
+    offsets::ranges(&call.session, topic, partitions, from).await
+}
+
+/// What the request's cursor leaves of `ranges`.
+fn unread(call: &Call, mut ranges: Ranges, order: Order) -> Result<Ranges, Error> {
+    let cursor = match call.params.text("cursor") {
+        "" => return Ok(ranges),
+        cursor => offsets::decode::<u32>(cursor)?,
     };
-    let cursor = offsets::decode::<u32>(cursor)?;
-    let partitions =
-        Vec::from_iter(partitions.iter().copied().filter(|it| cursor.contains_key(it)));
-    let mut ranges = offsets::ranges(&call.session, topic, &partitions, START).await?;
+    ranges.retain(|partition, _| cursor.contains_key(partition));
     for (partition, range) in &mut ranges {
         let offset = cursor[partition].clamp(range.start, range.end);
         *range = if order == Order::OldestFirst { offset..range.end } else { range.start..offset };
@@ -129,11 +145,8 @@ fn start(call: &Call) -> Result<Option<Spec>, Error> {
 pub(in crate::console) async fn search(call: &Call) -> Outcome {
     let (topic, partitions) = readable(call).await?;
     let from = start(call)?.unwrap_or(START);
-    scan::start(
-        call,
-        Mode::Search,
-        unread(call, &topic, &partitions, from, Order::OldestFirst).await?,
-    )
+    let ranges = look_up(call, &topic, &partitions, from).await?;
+    scan::start(call, Mode::Search, unread(call, ranges, Order::OldestFirst)?)
 }
 
 pub(in crate::console) async fn tail(call: &Call) -> Outcome {
@@ -146,10 +159,7 @@ pub(in crate::console) async fn tail(call: &Call) -> Outcome {
 async fn readable(call: &Call) -> Result<(String, Vec<u32>), Error> {
     let topic = find(call).await?;
     let partitions = offsets::partitions(&topic, call.params.number("partition")?)?;
-    if !call.session.is_allowed(Operation::Read, Resource::Topic(&topic.name)) {
-        // This read fails with the usual error, and leaves an audit event.
-        read(&call.session, &topic.name, partitions[0], 0..1, 1).await?;
-    }
+    call.session.authorize(Operation::Read, Resource::Topic(&topic.name))?;
     Ok((topic.name, partitions))
 }
 

@@ -46,7 +46,7 @@ type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
 /// Removes items with duplicate keys, keeping the first of each in request order. Pairs each kept
 /// item with whether its key occurred more than once.
-fn distinct<T, K: Ord>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
+fn flag_repeats<T, K: Ord>(items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<(T, bool)> {
     let mut positions = BTreeMap::new();
     let mut kept: Vec<(T, bool)> = Vec::new();
     for item in items {
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_repeated_item_is_kept_once_at_its_first_position() {
-        let kept = distinct(vec![("b", 1), ("a", 2), ("b", 3)], |item| item.0);
+        let kept = flag_repeats(vec![("b", 1), ("a", 2), ("b", 3)], |item| item.0);
         assert_eq!(kept, [(("b", 1), true), (("a", 2), false)]);
     }
 

@@ -20,7 +20,7 @@ use tracing::debug;
 
 use super::configs::{normalize, source_id};
 use super::failure::{Failure, fields};
-use super::{distinct, replicas};
+use super::{flag_repeats, replicas};
 use crate::kafka::Context;
 
 /// The value that a request sends to get the default partition count or replication factor.
@@ -32,7 +32,7 @@ pub(in crate::kafka) async fn create_topics(
 ) -> CreateTopicsResponse {
     let admin = cx.session.admin(request.timeout_ms).validate_only(request.validate_only);
     let (mut topics, mut created) = (Vec::new(), Vec::new());
-    for (topic, is_repeated) in distinct(request.topics, |topic| topic.name.clone()) {
+    for (topic, is_repeated) in flag_repeats(request.topics, |topic| topic.name.clone()) {
         let result = match is_repeated {
             true => Err(Failure::repeated()),
             false => create_topic(&admin, &topic).await,
@@ -118,7 +118,7 @@ pub(in crate::kafka) async fn create_partitions(
 ) -> CreatePartitionsResponse {
     let admin = cx.session.admin(request.timeout_ms).validate_only(request.validate_only);
     let (mut results, mut grown) = (Vec::new(), Vec::new());
-    for (topic, is_repeated) in distinct(request.topics, |topic| topic.name.clone()) {
+    for (topic, is_repeated) in flag_repeats(request.topics, |topic| topic.name.clone()) {
         let result = match is_repeated {
             true => Err(Failure::repeated()),
             false => add_partitions(&admin, &topic).await,
@@ -159,7 +159,7 @@ pub(in crate::kafka) async fn delete_topics(
     let topics = request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name));
     let mut responses = Vec::new();
     for (mut topic, is_repeated) in
-        distinct(topics.collect(), |it| (it.name.clone(), it.topic_id.0))
+        flag_repeats(topics.collect(), |it| (it.name.clone(), it.topic_id.0))
     {
         let result = match is_repeated {
             true => Err(Failure::repeated()),

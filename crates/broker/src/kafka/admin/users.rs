@@ -18,8 +18,8 @@ use tidelog_kafka::messages::{
 use tidelog_proto::v1::{ListUsersRequest, ScramCredential};
 use tidelog_types::user::ScramMechanism;
 
-use super::distinct;
 use super::failure::{Failure, fields};
+use super::flag_repeats;
 use crate::kafka::Context;
 
 /// One user's changes, by the number of their mechanism.
@@ -57,7 +57,7 @@ pub(in crate::kafka) async fn describe_user_scram_credentials(
         let credential_infos = found.iter().flatten().filter_map(credential_info).collect();
         DescribeUserScramCredentialsResult { user, error_code, error_message, credential_infos }
     };
-    let results = distinct(names, String::clone).into_iter().map(describe).collect();
+    let results = flag_repeats(names, String::clone).into_iter().map(describe).collect();
     DescribeUserScramCredentialsResponse { results, ..Default::default() }
 }
 

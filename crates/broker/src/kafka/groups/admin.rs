@@ -15,7 +15,7 @@ use tidelog_kafka::messages::{
 };
 use tidelog_kafka::{Uuid, code};
 
-use super::{distinct, error_code, result_code};
+use super::{distinct_ids, error_code, result_code};
 use crate::kafka::Context;
 
 /// The `member_type` of a member whose partitions the coordinator assigns.
@@ -77,7 +77,7 @@ pub(in crate::kafka) async fn describe_groups(
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::new();
-    for group_id in distinct(request.groups) {
+    for group_id in distinct_ids(request.groups) {
         groups.push(match cx.session.describe_kafka_group(&group_id).await {
             Ok(group) => classic_group(group, request.include_authorized_operations),
             Err(error) => {
@@ -131,7 +131,7 @@ pub(in crate::kafka) async fn consumer_group_describe(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::new();
-    for group_id in distinct(request.group_ids) {
+    for group_id in distinct_ids(request.group_ids) {
         let (error_code, message) = match cx.session.describe_kafka_group(&group_id).await {
             Ok(group) if group.summary.kind == GroupKind::Consumer => {
                 groups.push(consumer_group(group, request.include_authorized_operations));
@@ -197,7 +197,7 @@ pub(in crate::kafka) async fn delete_groups(
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let mut results = Vec::new();
-    for group_id in distinct(request.groups_names) {
+    for group_id in distinct_ids(request.groups_names) {
         let deleted = match cx.session.is_share_group(&group_id) {
             true => {
                 async { cx.session.share_group(&group_id, Operation::Delete)?.delete().await }.await

@@ -5,7 +5,7 @@ use tidelog_kafka::code;
 use tidelog_kafka::messages::find_coordinator::Coordinator;
 use tidelog_kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 
-use super::{distinct, error_code};
+use super::{distinct_ids, error_code};
 use crate::kafka::Context;
 
 /// The `key_type` with which a `FindCoordinator` request asks for a group coordinator.
@@ -17,7 +17,8 @@ pub(in crate::kafka) async fn find_coordinator(
     cx: &Context,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    let keys = if cx.version >= 4 { distinct(request.coordinator_keys) } else { vec![request.key] };
+    let keys =
+        if cx.version >= 4 { distinct_ids(request.coordinator_keys) } else { vec![request.key] };
     let mut coordinators = match request.key_type {
         GROUP => find(cx, CoordinatorKind::Group, keys).await,
         TRANSACTION => find(cx, CoordinatorKind::Transaction, keys).await,

@@ -62,7 +62,7 @@ pub(super) fn member<'a>(id: &'a str, instance: Option<&'a String>) -> MemberRef
 
 /// Drops repeated group ids. Otherwise a small request could cause a huge response by naming a
 /// large group many times.
-pub(super) fn distinct(mut ids: Vec<String>) -> Vec<String> {
+pub(super) fn distinct_ids(mut ids: Vec<String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     ids.retain(|id| seen.insert(id.clone()));
     ids

@@ -107,9 +107,9 @@ pub(in crate::kafka) async fn offset_fetch(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     if cx.version < 8 {
-        let topics = request
-            .topics
-            .map(|it| distinct(it.into_iter().map(|it| (it.name, it.partition_indexes))));
+        let topics = request.topics.map(|it| {
+            distinct_partitions(it.into_iter().map(|it| (it.name, it.partition_indexes)))
+        });
         let group = fetch_group(cx, request.group_id, topics, request.require_stable).await;
         let topics = group.topics.into_iter().map(to_single_group).collect();
         return OffsetFetchResponse { error_code: group.error_code, topics, ..Default::default() };
@@ -117,9 +117,9 @@ pub(in crate::kafka) async fn offset_fetch(
     let (mut groups, mut seen) = (Vec::new(), BTreeSet::new());
     for group in request.groups {
         if seen.insert(group.group_id.clone()) {
-            let topics = group
-                .topics
-                .map(|it| distinct(it.into_iter().map(|it| (it.name, it.partition_indexes))));
+            let topics = group.topics.map(|it| {
+                distinct_partitions(it.into_iter().map(|it| (it.name, it.partition_indexes)))
+            });
             groups.push(fetch_group(cx, group.group_id, topics, request.require_stable).await);
         }
     }
@@ -187,7 +187,7 @@ fn to_single_group(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic
 
 /// Drops repeated partitions from a request. Each repeat would add up to 4 KiB of offset metadata
 /// to the response.
-fn distinct(topics: impl Iterator<Item = (String, Vec<i32>)>) -> ByTopic<()> {
+fn distinct_partitions(topics: impl Iterator<Item = (String, Vec<i32>)>) -> ByTopic<()> {
     let mut seen: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
     let topics = topics.map(|(name, numbers)| {
         let seen = seen.entry(name.clone()).or_default();

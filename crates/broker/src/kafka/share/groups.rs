@@ -12,7 +12,7 @@ use tidelog_kafka::{Uuid, code};
 use tidelog_types::ErrorCode;
 
 use crate::kafka::Context;
-use crate::kafka::groups::{distinct, error_code, operation_bits};
+use crate::kafka::groups::{distinct_ids, error_code, operation_bits};
 
 pub(in crate::kafka) async fn share_group_heartbeat(
     cx: &Context,
@@ -20,7 +20,7 @@ pub(in crate::kafka) async fn share_group_heartbeat(
 ) -> ShareGroupHeartbeatResponse {
     let (mut member, has_topics) = (Member::default(), request.subscribed_topic_names.is_some());
     (member.id, member.epoch) = (request.member_id, request.member_epoch);
-    member.topics = distinct(request.subscribed_topic_names.unwrap_or_default());
+    member.topics = distinct_ids(request.subscribed_topic_names.unwrap_or_default());
     member.client_id = format!("{:.255}", cx.session.caller().client_id);
     member.client_host = cx.client_host.to_string();
     let call = async {
@@ -65,7 +65,7 @@ pub(in crate::kafka) async fn share_group_describe(
     cx: &Context,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let groups = distinct(request.group_ids).into_iter().map(|group_id| {
+    let groups = distinct_ids(request.group_ids).into_iter().map(|group_id| {
         let group = describe_group(cx, &group_id, request.include_authorized_operations)
             .unwrap_or_else(|error| describe::DescribedGroup {
                 error_code: error_code(&error),

@@ -34,7 +34,7 @@ pub(in crate::kafka) async fn describe_transactions(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut transaction_states = Vec::new();
-    for transactional_id in groups::distinct(request.transactional_ids) {
+    for transactional_id in groups::distinct_ids(request.transactional_ids) {
         transaction_states.push(
             match cx.session.describe_kafka_transaction(&transactional_id).await {
                 Ok(described) => transaction_state(described),

@@ -17,7 +17,7 @@ use super::spelling::{items, join, normalize};
 use super::{Resource, groups};
 use crate::kafka::Context;
 use crate::kafka::admin::failure::{Failure, fields};
-use crate::kafka::admin::{TIMEOUT_MS_DEFAULT, distinct};
+use crate::kafka::admin::{TIMEOUT_MS_DEFAULT, flag_repeats};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -57,7 +57,8 @@ pub(in crate::kafka) async fn alter_configs(
     request: replacing::AlterConfigsRequest,
 ) -> replacing::AlterConfigsResponse {
     let admin = cx.session.admin(TIMEOUT_MS_DEFAULT).validate_only(request.validate_only);
-    let resources = distinct(request.resources, |it| (it.resource_type, it.resource_name.clone()));
+    let resources =
+        flag_repeats(request.resources, |it| (it.resource_type, it.resource_name.clone()));
     let mut responses = Vec::new();
     for (resource, is_repeated) in resources {
         let replacing::AlterConfigsResource { resource_type, resource_name, configs } = resource;
@@ -85,7 +86,8 @@ pub(in crate::kafka) async fn incremental_alter_configs(
     request: incremental::IncrementalAlterConfigsRequest,
 ) -> incremental::IncrementalAlterConfigsResponse {
     let admin = cx.session.admin(TIMEOUT_MS_DEFAULT).validate_only(request.validate_only);
-    let resources = distinct(request.resources, |it| (it.resource_type, it.resource_name.clone()));
+    let resources =
+        flag_repeats(request.resources, |it| (it.resource_type, it.resource_name.clone()));
     let mut responses = Vec::new();
     for (resource, is_repeated) in resources {
         let incremental::AlterConfigsResource { resource_type, resource_name, configs } = resource;

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::kafka::Context;
 use crate::kafka::admin::failure::{Failure, fields};
-use crate::kafka::admin::{TIMEOUT_MS_DEFAULT, distinct};
+use crate::kafka::admin::{TIMEOUT_MS_DEFAULT, flag_repeats};
 
 type Entry = DescribeConfigsResourceResult;
 
@@ -33,7 +33,8 @@ pub(in crate::kafka) async fn describe_configs(
         documentation: entry.documentation.filter(|_| documentation),
         ..entry
     };
-    let resources = distinct(request.resources, |it| (it.resource_type, it.resource_name.clone()));
+    let resources =
+        flag_repeats(request.resources, |it| (it.resource_type, it.resource_name.clone()));
     let results = resources.into_iter().map(|(resource, _)| {
         let entries =
             view.as_ref().map_err(Failure::clone).and_then(|it| describe(cx, it, &resource));
