@@ -2,6 +2,7 @@
 //! kind of traffic (appends or control messages).
 
 use std::future::Future;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -220,6 +221,7 @@ impl NetVote<TypeConfig> for Link {
             .await;
         if !response.as_ref().is_ok_and(|response| response.vote_granted) {
             self.rejections.record(self.peer.node());
+            self.rejections.refusals.fetch_add(response.is_ok().into(), Ordering::Relaxed);
         }
         response
     }

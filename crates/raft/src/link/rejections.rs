@@ -3,22 +3,27 @@
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::sync::atomic::AtomicU64;
 
 use tidelog_types::NodeId;
 use tidelog_types::sync::MutexExt;
 
 /// The voters that rejected a pre-vote or could not be reached.
 #[derive(Debug, Default)]
-pub(crate) struct PreVoteRejections(Mutex<BTreeSet<NodeId>>);
+pub(crate) struct PreVoteRejections {
+    voters: Mutex<BTreeSet<NodeId>>,
+    /// How many responses have refused a pre-vote, since the replica was opened.
+    pub(crate) refusals: AtomicU64,
+}
 
 impl PreVoteRejections {
     pub(super) fn record(&self, voter: NodeId) {
-        self.0.locked().insert(voter);
+        self.voters.locked().insert(voter);
     }
 
     /// Forgets all rejections. Call this before starting a new pre-vote.
     pub(crate) fn clear(&self) {
-        self.0.locked().clear();
+        self.voters.locked().clear();
     }
 
     /// Whether the pre-vote can no longer succeed: the `live` voters that have not rejected it are
@@ -28,7 +33,7 @@ impl PreVoteRejections {
         voters: &BTreeSet<NodeId>,
         live: &BTreeSet<NodeId>,
     ) -> bool {
-        let rejected = self.0.locked();
+        let rejected = self.voters.locked();
         let may_agree = voters.intersection(live).filter(|voter| !rejected.contains(voter));
         may_agree.count() <= voters.len() / 2
     }

@@ -201,7 +201,8 @@ impl Node {
         let node = Self { shared: Arc::clone(&shared) };
         node.detect_power_loss().await?;
         // Start the tasks last. They keep the node alive, so they would run forever if this function
-        // then failed or was cancelled.
+        // then failed or was cancelled. They are boxed, so that tokio's task code is compiled once
+        // for all of them instead of once for each.
         let mut tasks = shared.tasks.locked();
         tasks.spawn(failover::follow_deaths(Arc::clone(&shared), died).boxed());
         tasks.spawn(failover::follow_returns(Arc::clone(&shared)).boxed());

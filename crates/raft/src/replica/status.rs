@@ -1,6 +1,7 @@
 //! Reports a replica's Raft state.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -41,6 +42,8 @@ pub struct RaftStatus {
     pub lost: Option<LogIndex>,
     /// Set while this replica blocks an election because it has discarded a torn tail.
     pub torn_tail_wait: Option<TornTailWait>,
+    /// How often a voter has refused this replica's pre-vote, since the replica was opened.
+    pub pre_votes_refused: u64,
     /// The failure that stopped openraft. `None` while it runs and after a clean shutdown.
     pub stopped: Option<String>,
 }
@@ -67,6 +70,7 @@ impl Replica {
             silent,
             lost: self.barrier.lost(&self.log),
             torn_tail_wait: self.torn_tail_wait.locked().clone(),
+            pre_votes_refused: self.rejections.refusals.load(Ordering::Relaxed),
             stopped: metrics
                 .running_state
                 .err()

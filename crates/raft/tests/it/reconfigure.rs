@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tidelog_raft::{Bootstrap, MemberError, MemberStep, PartitionConfig, Role, Target};
 use tidelog_types::{LogIndex, NodeId, Offset, PartitionId, RaftGroupId, Term, TopicId};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::cluster::{Cluster, until};
 
@@ -103,8 +103,7 @@ async fn a_node_that_deleted_its_replica_does_not_bootstrap_again() {
     // These two are a majority of the initial voters.
     cluster.take_up(node(2), Bootstrap::Leads).await;
     cluster.take_up(node(3), Bootstrap::Follows).await;
-    // Wait longer than their first election and an election timeout would take.
-    sleep(Duration::from_secs(2)).await;
+    // A replica writes the initial membership while it opens. Without one, it cannot campaign.
     for gone in [2, 3] {
         let status = cluster.partition(node(gone)).raft_status();
         assert_eq!(status.leadership.role, Role::Learner, "node {gone}: {status:?}");
@@ -132,8 +131,8 @@ async fn who_comes_back_empty_elects_nobody_who_missed_that_it_left() {
     cluster.kill(leader).await;
     cluster.kill(node(4)).await;
     cluster.restart(node(behind)).await;
-    // Wait longer than several elections would take.
-    sleep(Duration::from_secs(5)).await;
+    let refusals = || cluster.partition(node(behind)).raft_status().pre_votes_refused;
+    until("the stale voter has lost three elections", || refusals() >= 3).await;
     for id in [behind, leaves] {
         let status = cluster.partition(node(id)).raft_status();
         assert_ne!(status.leadership.role, Role::Leader, "node {id}: {status:?}");
