@@ -137,8 +137,8 @@ impl SegmentRepair {
         // bad sectors can make copying very slow.
         let kept = save_copy(disk, &segment.path, &aside);
         let finished = kept.map_err(Error::io("save a copy of", &segment.path)).and_then(|()| {
-            // The segment was marked as not compacted when the repair began. Mark it again, because
-            // a compaction may have started since then.
+            // The leader's copy may have records that this replica has compacted away, so the segment
+            // must be compacted again. A pass that started during the repair would undo the first mark.
             rewrite.finish(|| log.uncompact_within(segment.base_offset()))
         });
         if finished.is_err() && !log.contains_segment(&segment) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tidelog_types::{Offset, Timestamp};
 
-use super::Log;
 use super::state::State;
+use super::{Log, lock};
 use crate::disk;
 use crate::error::Error;
 use crate::segment::Head;
@@ -36,17 +36,15 @@ impl Log {
     }
 
     /// Checks without I/O whether the active segment might be older than `age`. If it returns
-    /// `false`, there is no need to call [`Log::roll_after`]. Until that has read the first record,
-    /// the check uses the time in the segment's header, which can overstate the segment's age but
-    /// never understates it.
+    /// `false`, there is no need to call [`Log::roll_after`].
     #[must_use]
     pub fn may_roll_after(&self, age: Duration, now: Timestamp) -> bool {
         let state = self.state();
-        let head = state.last().head.log_tail;
-        let known = state.first_record.filter(|(offset, _)| *offset == head.next_offset);
-        let since = known.map_or(head.append_time, |(_, time)| time);
-        let holds_records = head.next_offset < state.written.next_offset;
-        holds_records && state.may_roll() && since <= oldest(age, now)
+        // The header has the time of the record before the segment. That can overstate the segment's
+        // age, but never understates it.
+        let known = *lock(&state.last().first_record);
+        let since = known.unwrap_or(state.last().head.log_tail.append_time);
+        state.holds_records() && state.may_roll() && since <= oldest(age, now)
     }
 
     /// Requests a roll if the active segment's first record was appended more than `age` before
@@ -64,7 +62,7 @@ impl Log {
         let mut state = self.state();
         // If the log was rolled or truncated in the meantime, leave the decision to the next call.
         if state.last().base_offset() == first && state.may_roll() {
-            state.first_record = Some((first, time));
+            *lock(&state.last().first_record) = Some(time);
             state.rolls = time <= oldest(age, now);
         }
         Ok(())
@@ -78,9 +76,8 @@ impl Log {
     /// second call gives the other replicas time to request the same roll.
     pub fn roll_expired(&self, age: Duration, now: Timestamp) -> bool {
         let mut state = self.state();
-        let holds_records = state.last().base_offset() < state.written.next_offset;
         let is_expired = state.log_tail.append_time < oldest(age, now) && state.planned.is_empty();
-        if !holds_records || !is_expired {
+        if !state.holds_records() || !is_expired {
             return false;
         }
         std::mem::replace(&mut state.rolls, true)
@@ -97,6 +94,10 @@ impl Log {
 }
 
 impl State {
+    fn holds_records(&self) -> bool {
+        self.last().base_offset() < self.written.next_offset
+    }
+
     /// Whether the active segment has entries and no roll is pending yet.
     fn may_roll(&self) -> bool {
         !self.rolls && self.planned.is_empty() && self.last().end() > Head::BYTES as u64

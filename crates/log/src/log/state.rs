@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use tidelog_types::batch::Info;
-use tidelog_types::{LogIndex, Offset, Timestamp};
+use tidelog_types::{LogIndex, Timestamp};
 
 use super::compacted::Compacted;
 use super::env::{Done, Listener};
@@ -105,9 +105,6 @@ pub(super) struct State {
     pub(super) uncompactions: u64,
     /// Whether the next entry starts a new segment, even if the active one is not full.
     pub(super) rolls: bool,
-    /// Caches the offset and append time of the active segment's first record. It is stale if the
-    /// segment starts at another offset.
-    pub(super) first_record: Option<(Offset, Timestamp)>,
     pub(super) recycled_files: RecycledFiles,
 }
 

@@ -122,7 +122,6 @@ impl Log {
             state.written = truncation.log_tail;
             state.synced_end = state.synced_end.min(truncation.end);
             state.fill = truncation.position;
-            state.first_record = None;
             // Keep any running compaction pass from saving its progress. The truncation may have
             // made a closed segment active again. The pass would skip that segment, but still
             // record it as compacted.
@@ -229,7 +228,6 @@ impl Log {
             state.fill = Head::BYTES as u64;
             state.compacted = Compacted::default();
             state.rolls = false;
-            state.first_record = None;
             state.uncompactions += 1;
             state.assert_invariants();
             freed

@@ -53,6 +53,8 @@ pub(crate) struct Segment {
     /// The newest record timestamp, found by reading the whole closed segment. It is used if the
     /// index file has no valid timestamp.
     scanned_newest: Mutex<Option<Option<Timestamp>>>,
+    /// Caches the append time of the first record, once `segment.ms` has needed it.
+    pub(crate) first_record: Mutex<Option<Timestamp>>,
     /// The position in the file at which the written entries end.
     end: AtomicU64,
     /// The length of an active segment's file. It exceeds `end` if space is preallocated.
@@ -90,6 +92,7 @@ impl Segment {
             index: Mutex::new(index),
             newest: Mutex::default(),
             scanned_newest: Mutex::default(),
+            first_record: Mutex::default(),
             end: AtomicU64::new(end),
             file_end: AtomicU64::new(end),
             recycled: AtomicBool::new(false),
@@ -376,6 +379,7 @@ impl Segment {
         lock(&self.truncations).push(end);
         self.end.store(end, Ordering::Release);
         self.ends_at(end);
+        *lock(&self.first_record) = None;
         *lock(&self.newest) = None;
         *lock(&self.scanned_newest) = None;
     }
