@@ -23,7 +23,7 @@ pub struct Target {
     /// Decodes an input, asserts invariants on the result, and returns a verdict that describes it.
     pub run: fn(&[u8]) -> String,
     /// Fixes checksums and lengths after a mutation, so that the input gets past those checks.
-    pub mend: Option<fn(&mut [u8])>,
+    pub fix_up: Option<fn(&mut [u8])>,
     /// The allocation limit: a fixed number of bytes, plus a number of bytes per input byte.
     pub allocates: (usize, usize),
 }
@@ -112,10 +112,10 @@ impl Target {
             let mut input = pool.choose(&mut rng).cloned().unwrap_or_default();
             let other = pool.choose(&mut rng).cloned().unwrap_or_default();
             mutate(&mut rng, &mut input, &other);
-            if let Some(mend) = self.mend
+            if let Some(fix_up) = self.fix_up
                 && rng.random()
             {
-                mend(&mut input);
+                fix_up(&mut input);
             }
             let verdict = self.execute(&input, &mut report)?;
             if report.note(verdict, &input) {

@@ -24,7 +24,7 @@ pub(super) const FRAME: Target = Target {
         while matches!(next(&mut buffer), Ok(Some(_))) {}
         verdict(first, |name| name.unwrap_or("incomplete").into())
     },
-    mend: Some(fix_framing),
+    fix_up: Some(fix_framing),
     allocates: (16 * 1024, 512),
 };
 

@@ -46,6 +46,6 @@ pub(super) const CREDENTIALS: Target = Target {
         let verdicts = results.map(|result| verdict(result, |()| "ok".into()));
         format!("{} {}", verdicts.join(", "), ApiToken::parse(&text).is_some())
     },
-    mend: None,
+    fix_up: None,
     allocates: (64 * 1024, 512),
 };

@@ -23,12 +23,12 @@ pub(super) const BACKUP: Target = Target {
         // Drop the rest of the message, which quotes names from the input.
         verdict.split(['`', '\'']).next().unwrap_or_default().to_owned()
     },
-    mend: Some(mend),
+    fix_up: Some(fix_up),
     allocates: (64 * 1024, 64),
 };
 
 /// Recomputes the checksum of every line that ends with one.
-fn mend(input: &mut [u8]) {
+fn fix_up(input: &mut [u8]) {
     let mut end = 0;
     while let Some(length) = input[end..].iter().position(|byte| *byte == b'\n') {
         let begin = end;

@@ -17,7 +17,7 @@ pub(super) const BATCH: Target = Target {
     name: "batch",
     samples,
     run,
-    mend: Some(mend),
+    fix_up: Some(fix_up),
     // The batch is decompressed several times, each into a doubling buffer, and codecs allocate
     // tables.
     allocates: (8 * INFLATE_BYTES_MAX + 1024 * 1024, 128),
@@ -89,7 +89,7 @@ fn run(input: &[u8]) -> String {
 }
 
 /// Fixes the length and checksum.
-pub(super) fn mend(input: &mut [u8]) {
+pub(super) fn fix_up(input: &mut [u8]) {
     if input.len() < HEADER_BYTES {
         return;
     }

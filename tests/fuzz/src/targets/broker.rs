@@ -16,7 +16,7 @@ pub(super) const IDENTITY: Target = Target {
         let text =
             "format = 1\ncluster_id = \"6f1c\"\nbroker_id = 1\nincarnation = 2\nforming = true\n";
         let mut sealed = format!("{text}# crc-32c 00000000\n").into_bytes();
-        super::mend_last_line(&mut sealed);
+        super::fix_up_last_line(&mut sealed);
         vec![text.as_bytes().to_vec(), sealed]
     },
     run: |input| {
@@ -32,6 +32,6 @@ pub(super) const IDENTITY: Target = Target {
             "ok".into()
         })
     },
-    mend: Some(super::mend_last_line),
+    fix_up: Some(super::fix_up_last_line),
     allocates: (128 * 1024, 128),
 };

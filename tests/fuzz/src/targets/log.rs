@@ -44,7 +44,7 @@ pub(super) const START_POINT: Target = Target {
             "ok".into()
         })
     },
-    mend: Some(mend_start),
+    fix_up: Some(fix_up_start),
     allocates: (4096, 8),
 };
 
@@ -69,7 +69,7 @@ pub(super) const SEGMENT: Target = Target {
             told
         })
     },
-    mend: Some(mend_segment),
+    fix_up: Some(fix_up_segment),
     allocates: (64 * 1024, 64),
 };
 
@@ -87,7 +87,7 @@ pub(super) const VOTES: Target = Target {
         assert!(again.is_err() || again.is_ok_and(|it| it.is_ok()), "what was opened opens again");
         verdict(opened, |_| "ok".into())
     },
-    mend: Some(mend_votes),
+    fix_up: Some(fix_up_votes),
     allocates: RECOVERY_ALLOCATES,
 };
 
@@ -95,7 +95,7 @@ pub(super) const RECOVERY_OF_SEGMENT: Target = Target {
     name: "recovery-segment",
     samples: || vec![bytes_of(&written().last)],
     run: |input| recover(&written().last, input),
-    mend: Some(mend_segment),
+    fix_up: Some(fix_up_segment),
     allocates: RECOVERY_ALLOCATES,
 };
 
@@ -108,7 +108,7 @@ pub(super) const RECOVERY_OF_INDEX: Target = Target {
         let is_kept = disk.image().bytes(&written().index) == Some(input);
         if is_kept { "kept" } else { "made anew" }.into()
     },
-    mend: Some(mend_index),
+    fix_up: Some(fix_up_index),
     allocates: RECOVERY_ALLOCATES,
 };
 
@@ -116,7 +116,7 @@ pub(super) const RECOVERY_OF_START: Target = Target {
     name: "recovery-start",
     samples: || vec![bytes_of(&written().start)],
     run: |input| recover(&written().start, input),
-    mend: Some(mend_start),
+    fix_up: Some(fix_up_start),
     allocates: RECOVERY_ALLOCATES,
 };
 
@@ -130,7 +130,7 @@ pub(super) const RECOVERY_OF_COMPACTED: Target = Target {
         let log = Log::open(env, GROUP, config()).expect("it was open").log;
         if log.compacted() == Compacted::default() { "forgotten" } else { "believed" }.into()
     },
-    mend: Some(mend_compacted),
+    fix_up: Some(fix_up_compacted),
     // The log is opened twice.
     allocates: (2 * RECOVERY_ALLOCATES.0, RECOVERY_ALLOCATES.1),
 };
@@ -307,7 +307,7 @@ fn number(bytes: &[u8], at: usize) -> usize {
     u32::from_be_bytes(bytes[at..at + 4].try_into().expect("four bytes")) as usize
 }
 
-fn mend_start(bytes: &mut [u8]) {
+fn fix_up_start(bytes: &mut [u8]) {
     if bytes.len() >= 16 {
         let format = u32::from_be_bytes([bytes[8], bytes[9], bytes[10], bytes[11]]);
         let crc = crc32c::crc32c_append(format.wrapping_sub(1), &bytes[16..]);
@@ -315,11 +315,11 @@ fn mend_start(bytes: &mut [u8]) {
     }
 }
 
-fn mend_compacted(bytes: &mut [u8]) {
-    mend_start(bytes);
+fn fix_up_compacted(bytes: &mut [u8]) {
+    fix_up_start(bytes);
 }
 
-fn mend_index(bytes: &mut [u8]) {
+fn fix_up_index(bytes: &mut [u8]) {
     if bytes.len() >= 48 {
         let crc = crc32c::crc32c(&bytes[48..]);
         seal(bytes, 44, crc);
@@ -328,7 +328,7 @@ fn mend_index(bytes: &mut [u8]) {
     }
 }
 
-fn mend_votes(bytes: &mut [u8]) {
+fn fix_up_votes(bytes: &mut [u8]) {
     const HEAD: usize = 64;
     const RECORD: usize = 88;
     if bytes.len() < HEAD {
@@ -344,7 +344,7 @@ fn mend_votes(bytes: &mut [u8]) {
 }
 
 /// Fixes the segment header and every entry envelope: part tables, chained checksums and CRCs.
-fn mend_segment(bytes: &mut [u8]) {
+fn fix_up_segment(bytes: &mut [u8]) {
     const HEAD: usize = 128;
     const FIXED: usize = 80;
     const COMPACTED: u8 = 4;

@@ -71,7 +71,7 @@ fn variant(value: &impl std::fmt::Debug) -> String {
 }
 
 /// Recomputes the checksum on the last line of `text`, which covers all earlier lines.
-fn mend_last_line(text: &mut [u8]) {
+fn fix_up_last_line(text: &mut [u8]) {
     let digits = 9;
     let Some(at) = text.len().checked_sub(digits) else { return };
     let line = text[..at].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);

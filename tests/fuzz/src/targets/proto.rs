@@ -127,7 +127,7 @@ pub(super) const MESSAGES: Target = Target {
         let (name, decode) = ALL[index % ALL.len()];
         format!("{name}: {}", decode(rest))
     },
-    mend: None,
+    fix_up: None,
     allocates: (16 * 1024, 1024),
 };
 
@@ -146,7 +146,7 @@ pub(super) const FRAMING: Target = Target {
         assert_eq!(requests, requests_in(body, body.len() + 1), "it depends on the frames");
         format!("{} {:?}", requests.len().min(4), requests.last().and_then(|it| it.as_ref().err()))
     },
-    mend: None,
+    fix_up: None,
     allocates: (16 * 1024, 1024),
 };
 
@@ -180,7 +180,7 @@ pub(super) const STATUS: Target = Target {
             }
         }
     },
-    mend: None,
+    fix_up: None,
     allocates: (16 * 1024, 64),
 };
 

@@ -14,7 +14,7 @@ pub(super) const REQUEST: Target = Target {
     name: "raft-request",
     samples: || requests().iter().map(Message::encode_to_vec).collect(),
     run: |input| verdict(decoders::request(input), str::to_owned),
-    mend: None,
+    fix_up: None,
     allocates: (16 * 1024, 512),
 };
 
@@ -22,7 +22,7 @@ pub(super) const MEMBERSHIP: Target = Target {
     name: "membership",
     samples: || vec![membership()],
     run: |input| verdict(decoders::membership(input), |()| "ok".to_owned()),
-    mend: None,
+    fix_up: None,
     allocates: (16 * 1024, 128),
 };
 
@@ -33,11 +33,11 @@ pub(super) const RECOVERIES: Target = Target {
                      recovered metadata 7-4711 1764399999012\n\
                      recovered 0000feed-0000-0000-0000-000000000000-3 7-4711 1764399999013\n";
         let mut text = format!("{lines}crc 00000000\n").into_bytes();
-        super::mend_last_line(&mut text);
+        super::fix_up_last_line(&mut text);
         vec![text]
     },
     run: |input| verdict(decoders::recoveries(input), |()| "ok".to_owned()),
-    mend: Some(super::mend_last_line),
+    fix_up: Some(super::fix_up_last_line),
     allocates: (16 * 1024, 128),
 };
 

@@ -22,7 +22,7 @@ macro_rules! target {
             name: $name,
             samples: || $samples,
             run: |input| round(input, $decode, $encode),
-            mend: None,
+            fix_up: None,
             allocates: ALLOCATES,
         }
     };

@@ -26,7 +26,7 @@ pub(super) const NAMES: Target = Target {
         ];
         all.join(", ")
     },
-    mend: None,
+    fix_up: None,
     allocates: (8192, 64),
 };
 

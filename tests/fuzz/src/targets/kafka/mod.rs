@@ -8,6 +8,6 @@ pub(super) const REQUEST: Target = Target {
     name: "kafka-request",
     samples: request::samples,
     run: request::run,
-    mend: None,
+    fix_up: None,
     allocates: request::ALLOCATES,
 };
