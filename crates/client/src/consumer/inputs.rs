@@ -82,7 +82,8 @@ impl Inputs {
             return;
         }
         for Input { core, cursor, .. } in self.all() {
-            // This fails if the consumer has lost the partition, whose next owner starts there too.
+            // If the consumer has lost the partition, nothing needs rewinding: the next owner starts
+            // at the committed offset.
             if let Ok(restarted) = core.restart(cursor) {
                 core.start_at(restarted, cursor.first_unmarked(&[]));
             }

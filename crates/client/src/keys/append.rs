@@ -203,7 +203,7 @@ impl Keys {
 }
 
 fn outcome(wire: Option<Outcome>) -> Result<Appended, AppendError> {
-    match wire.ok_or_else(|| Error::protocol(ANY_BROKER, "it lacks the outcome of the append"))? {
+    match wire.ok_or_else(|| Error::protocol(ANY_BROKER, "the outcome of the append is missing"))? {
         Outcome::Appended(it) => Ok(Appended {
             partition: PartitionId(it.partition),
             offset: offset(ANY_BROKER, it.base_offset)?,

@@ -411,7 +411,8 @@ impl Core {
             // The producer has loaded this topic before, and its sequence numbers now restart at 0.
             // Get a new producer id, or the broker would discard the new batches as duplicates.
             if self.scope.is_some() {
-                // The identity is fixed until the transaction ends, so it must abort.
+                // The producer cannot change its id within a transaction, so the transaction must
+                // abort.
                 let lost =
                     ProduceFailure::SequenceLost(Error::TopicRecreated { topic: name.clone() });
                 return Err(ProduceError::new(lost, false));

@@ -6,9 +6,8 @@ use tidelog_proto::v1;
 use tidelog_proto::v1::queue_backup_service_client::QueueBackupServiceClient;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
-use super::{Queue, offset};
+use super::{Queue, call, offset};
 use crate::Error;
-use crate::cluster::{Channel, RESPONSE_BYTES_MAX};
 
 /// The extra time that a broker gets, because an import reads every unfinished record.
 const READ_TIME: Duration = Duration::from_secs(35);
@@ -73,12 +72,8 @@ impl Queue {
     /// If the queue does not exist, or the cluster is below the feature level `protection`.
     pub async fn export(&self, partition: PartitionId) -> Result<Option<ExportedQueue>, Error> {
         let request = v1::ExportQueueRequest { queue: self.wire_name(), partition: partition.0 };
-        let call = |channel| {
-            let request = request.clone();
-            async move { service(channel).export_queue(request).await }
-        };
         let v1::ExportQueueResponse { definition, hidden_exchanges, checkpoint } =
-            self.calls.in_turn(READ_TIME, call).await?;
+            call!(self.calls, QueueBackupServiceClient::export_queue, request, READ_TIME).await?;
         let Some(checkpoint) = checkpoint else { return Ok(None) };
         let decode = |record: v1::UnfinishedRecord| {
             let v1::UnfinishedRecord { deliveries, failures, .. } = record;
@@ -119,14 +114,8 @@ impl Queue {
                 unfinished: checkpoint.unfinished.iter().map(encode).collect(),
             }),
         };
-        let call = |channel| {
-            let request = request.clone();
-            async move { service(channel).import_queue(request).await }
-        };
-        self.calls.in_turn(READ_TIME, call).await.map(drop)
+        call!(self.calls, QueueBackupServiceClient::import_queue, request, READ_TIME)
+            .await
+            .map(drop)
     }
-}
-
-fn service(channel: Channel) -> QueueBackupServiceClient<Channel> {
-    QueueBackupServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }

@@ -100,7 +100,10 @@ impl Queue {
             let request = v1::SettleRequest { queue: self.wire_name(), settlements };
             let response = call!(self.calls, settle, request).await?;
             if response.outcomes.len() != chunk.len() {
-                return Err(Error::protocol(ANY_BROKER, "it lacks an outcome for a settlement"));
+                return Err(Error::protocol(
+                    ANY_BROKER,
+                    "there are fewer or more outcomes than settlements",
+                ));
             }
             outcomes.extend(response.outcomes.into_iter().map(outcome));
         }

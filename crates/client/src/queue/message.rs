@@ -126,7 +126,9 @@ impl Queue {
             v1::SendRequest { queue: self.wire_name(), records: records.to_vec(), request_id };
         let results = call!(self.calls, send, request).await?.results;
         let complete = (results.len() == records.len()).then_some(results);
-        complete.ok_or_else(|| Error::protocol(ANY_BROKER, "it lacks a result for a record"))
+        complete.ok_or_else(|| {
+            Error::protocol(ANY_BROKER, "there are fewer or more results than records")
+        })
     }
 }
 

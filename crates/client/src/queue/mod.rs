@@ -33,7 +33,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tidelog_proto::v1;
-use tidelog_proto::v1::queue_service_client::QueueServiceClient;
 use tidelog_types::Offset;
 use tokio::sync::OnceCell;
 
@@ -43,9 +42,7 @@ pub use self::backup::{Checkpoint, ExportedQueue, Unfinished};
 pub use self::delivery::{Action, Job, Outcome, Receipt};
 pub use self::message::{Message, Sent};
 pub use self::worker::{Worker, WorkerStats};
-use crate::cluster::{
-    ANY_BROKER, Channel, Cluster, PendingResponse, PreferredBroker, RESPONSE_BYTES_MAX, Timeouts,
-};
+use crate::cluster::{ANY_BROKER, Cluster, PreferredBroker, Timeouts};
 use crate::{Error, Handler};
 
 /// How long the client waits for one broker before it tries the next. The broker itself waits for a
@@ -107,42 +104,34 @@ impl Calls {
         Self { cluster, preferred: PreferredBroker::default() }
     }
 
-    /// Sends a request that the broker may hold for `wait`. It may be executed more than once.
-    async fn request<R: Clone + Send + Sync, T: Send + 'static, F: PendingResponse<T>>(
-        &self,
-        request: R,
-        wait: Duration,
-        call: impl Fn(QueueServiceClient<Channel>, R) -> F + Send + Sync,
-    ) -> Result<T, Error> {
-        let attempt = |channel| {
-            let client = QueueServiceClient::new(channel);
-            call(client.max_decoding_message_size(RESPONSE_BYTES_MAX), request.clone())
-        };
-        self.in_turn(wait, attempt).await
-    }
-
-    /// Tries one broker after another. Each gets `extra` time in addition to the usual timeout.
-    async fn in_turn<T: Send + 'static, F: PendingResponse<T>>(
-        &self,
-        extra: Duration,
-        attempt: impl Fn(Channel) -> F + Send + Sync,
-    ) -> Result<T, Error> {
-        let total = self.cluster.request_timeout() + extra;
-        let timeouts = Timeouts { per_broker: ATTEMPT_TIMEOUT + extra, total };
-        self.cluster.request_in_turn(&self.preferred, timeouts, attempt).await
+    /// The timeouts of a request that the broker may hold for `wait`.
+    fn timeouts(&self, wait: Duration) -> Timeouts {
+        Timeouts {
+            per_broker: ATTEMPT_TIMEOUT + wait,
+            total: self.cluster.request_timeout() + wait,
+        }
     }
 }
 
-/// Calls a method of the queue service.
+/// Calls a method of a queue service. The request may be executed more than once.
 macro_rules! call {
     ($calls:expr, $method:ident, $request:expr) => {
         $crate::queue::call!($calls, $method, $request, std::time::Duration::ZERO)
     };
-    ($calls:expr, $method:ident, $request:expr, $wait:expr) => {
-        $calls.request($request, $wait, |mut client, request| async move {
-            client.$method(request).await
-        })
-    };
+    ($calls:expr, $method:ident, $request:expr, $wait:expr) => {{
+        use tidelog_proto::v1::queue_service_client::QueueServiceClient;
+        $crate::queue::call!($calls, QueueServiceClient::$method, $request, $wait)
+    }};
+    ($calls:expr, $client:ident::$method:ident, $request:expr, $wait:expr) => {{
+        let timeouts = $calls.timeouts($wait);
+        $crate::cluster::call!(
+            $calls.cluster,
+            &$calls.preferred,
+            timeouts,
+            $client::$method,
+            $request
+        )
+    }};
 }
 use call;
 
