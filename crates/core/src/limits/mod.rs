@@ -143,8 +143,8 @@ pub const SMALL_BATCH_BYTES_MAX: usize = 4 << 20;
 /// [`validations_max`].
 pub const VALIDATIONS_MIN: usize = 2;
 
-/// How many large decompressions may run concurrently on a broker. Each `FetchRecords` call and
-/// each validation of a large produced batch counts as one. Others wait.
+/// How many large decompressions may run concurrently on a broker. Each read of compressed batches
+/// and each validation of a large produced batch counts as one. Others wait.
 pub const DECOMPRESSIONS_MAX: usize = 1;
 
 /// The most batches of one produce stream that may wait for validation. At the limit, the broker

@@ -1,0 +1,147 @@
+//! The limits of topics, consumer groups, transactions and monitoring.
+
+use tidelog_state::partition::OPEN_TRANSACTIONS_MAX;
+use tidelog_state::transaction::{IDS_MAX, PARTICIPANTS_MAX};
+
+use super::{Row, row, size, time};
+use crate::limits::*;
+
+pub(super) fn rows() -> Vec<Row> {
+    vec![
+        row("topics per `DescribeTopics`", DESCRIBE_TOPICS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("default page size of `ListTopics`", LIST_TOPICS_DEFAULT.to_string(), "more pages"),
+        row("page size of `ListTopics`", LIST_TOPICS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row(
+            "topics per request that changes topics",
+            ADMIN_TOPICS_MAX.to_string(),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "partitions per `TransferLeader` or `DescribePartitionRaft`",
+            ADMIN_PARTITIONS_MAX.to_string(),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "partitions named in a `CanStop` response, or in each list of a `ClusterHealth` response",
+            HEALTH_PARTITIONS_MAX.to_string(),
+            "the rest are only counted",
+        ),
+        row("length of a log filter", size(LOG_FILTER_BYTES_MAX), "`INVALID_REQUEST`"),
+        row(
+            "length of a topic pattern",
+            size(TOPIC_PATTERN_BYTES_MAX),
+            "`INVALID_REGULAR_EXPRESSION`",
+        ),
+        row(
+            "subscribed topics per group member",
+            SUBSCRIBED_TOPICS_MAX.to_string(),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "offsets per consumer group request",
+            GROUP_OFFSETS_MAX.to_string(),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "partitions and groups per transaction",
+            PARTICIPANTS_MAX.to_string(),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "open transactions per partition",
+            OPEN_TRANSACTIONS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`",
+        ),
+        row(
+            "transactional ids per coordinator",
+            IDS_MAX.to_string(),
+            "the id that has been idle for longest expires",
+        ),
+        row(
+            "time that a consumer's heartbeat may wait for an assignment change",
+            time(HEARTBEAT_WAIT_MAX),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "time that a call waits for a group coordinator to elect a leader",
+            time(COORDINATOR_TIMEOUT),
+            "`COORDINATOR_NOT_AVAILABLE`",
+        ),
+        row(
+            "concurrent `GroupService` calls",
+            GROUP_CALLS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        ),
+        row(
+            "records that a client may allow a subscription to send ahead (flow-control credit)",
+            SUBSCRIBE_CREDIT_MAX.to_string(),
+            "further credit is ignored",
+        ),
+        row(
+            "concurrent subscriptions",
+            SUBSCRIPTIONS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        ),
+        row(
+            "time to send the first message of a subscription",
+            time(SUBSCRIBE_OPEN_TIMEOUT),
+            "`REQUEST_TIMED_OUT`",
+        ),
+        row(
+            "bytes read for subscriptions but not sent yet",
+            size(SUBSCRIBE_BYTES_MAX),
+            "smaller responses",
+        ),
+        row(
+            "partition reads that one subscription has buffered but not sent",
+            SUBSCRIPTION_CHUNKS_MAX.to_string(),
+            "reading pauses",
+        ),
+        row(
+            "size of a subscription response",
+            size(SUBSCRIBE_CHUNK_BYTES_MAX),
+            "split into several responses; one record is sent even if it is larger",
+        ),
+        row(
+            "concurrent `AdminService` calls",
+            ADMIN_CALLS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        ),
+        row(
+            "concurrent `ScrubPartition` calls",
+            SCRUB_CALLS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        ),
+        row(
+            "connections on the HTTP listener",
+            HTTP_CONNECTIONS_MAX.to_string(),
+            "new connections wait in the listen backlog",
+        ),
+        row(
+            "replicas with per-partition metrics",
+            METRICS_REPLICAS_MAX.to_string(),
+            "`tidelog_replicas_unshown` counts the rest",
+        ),
+        row(
+            "consumer groups with per-group metrics, per broker",
+            METRICS_GROUPS_MAX.to_string(),
+            "`tidelog_consumer_groups` still counts all groups",
+        ),
+        row("concurrent metrics scrapes", METRICS_PAGES_MAX.to_string(), "others wait"),
+        row(
+            "(consumer group, partition) pairs whose lag one broker measures",
+            LAG_PARTITIONS_MAX.to_string(),
+            "`tidelog_group_partitions_unknown` counts the rest",
+        ),
+        row(
+            "lifetime of an HTTP connection",
+            time(HTTP_CONNECTION_TIMEOUT),
+            "the connection is closed",
+        ),
+        row(
+            "time to send HTTP request headers",
+            time(HTTP_HEAD_TIMEOUT),
+            "the connection is closed",
+        ),
+    ]
+}

@@ -1,0 +1,91 @@
+//! The limits of Kafka's protocol and of access control.
+
+use tidelog_state::metadata::{ACLS_MAX, QUOTAS_MAX, TOKENS_MAX, USERS_MAX};
+
+use super::{Row, row, size, time};
+use crate::limits::*;
+
+pub(super) fn rows() -> Vec<Row> {
+    vec![
+        row(
+            "size of a Kafka request, unless `limits.receive_bytes` is lower",
+            size(KAFKA_REQUEST_BYTES_MAX),
+            "the connection is closed",
+        ),
+        row(
+            "produce requests waiting for a response on one Kafka connection",
+            KAFKA_PIPELINE_MAX.to_string(),
+            "the broker stops reading the connection",
+        ),
+        row(
+            "size of a Kafka fetch response, apart from its first batch",
+            size(KAFKA_FETCH_BYTES_MAX),
+            "the rest comes with the next fetch",
+        ),
+        row(
+            "idle time of a Kafka connection",
+            time(KAFKA_IDLE_TIMEOUT),
+            "the connection is closed",
+        ),
+        row(
+            "Kafka request before authentication",
+            size(UNAUTHENTICATED_BYTES_MAX),
+            "the connection is closed",
+        ),
+        row(
+            "time for a Kafka client to authenticate",
+            time(AUTHENTICATION_TIMEOUT),
+            "the connection is closed",
+        ),
+        row(
+            "time between wrong passwords from one address",
+            time(LOGIN_FAILURE_DELAY),
+            "the next login waits",
+        ),
+        row(
+            "time between wrong passwords from all addresses, except with SCRAM",
+            time(LOGIN_HASH_INTERVAL),
+            "the next login waits",
+        ),
+        row(
+            "wait of a password login for earlier ones",
+            time(LOGIN_WAIT_MAX),
+            "`RESOURCE_EXHAUSTED`; a Kafka connection is closed",
+        ),
+        row(
+            "gRPC health checks and reflection calls at once, with `enforce`",
+            OPEN_CALLS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`",
+        ),
+        row(
+            "waiting password logins",
+            LOGINS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`; a Kafka connection is closed",
+        ),
+        row(
+            "waiting password logins per address",
+            LOGINS_PER_SOURCE_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`; a Kafka connection is closed",
+        ),
+        row("users", USERS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("API tokens", TOKENS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("ACLs", ACLS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("quotas", QUOTAS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row(
+            "ACLs, quotas or passwords changed in one call",
+            SECURITY_CHANGES_MAX.to_string(),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "filters in one call that deletes ACLs",
+            ACL_FILTERS_MAX.to_string(),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "audit events waiting to be written",
+            size(AUDIT_QUEUE_BYTES_MAX),
+            "events go to the broker's log",
+        ),
+        row("retry delay suggested to rejected clients", time(RETRY_AFTER), ""),
+    ]
+}

@@ -1,0 +1,108 @@
+//! The limits of memory, connections and messages.
+
+use tidelog_types::batch::{HEADERS_MAX, RECORDS_MAX};
+
+use super::{Row, keyed, row, size, time};
+use crate::config::Config;
+use crate::limits::*;
+
+pub(super) fn rows() -> Vec<Row> {
+    let limits = Config::default().limits;
+    vec![
+        keyed(
+            "bytes of batches waiting for an ack, across all partitions",
+            limits.in_flight_bytes.to_string(),
+            "limits.in_flight_bytes",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        ),
+        keyed(
+            "bytes of batches waiting for an ack, per partition",
+            limits.in_flight_bytes_per_partition.to_string(),
+            "limits.in_flight_bytes_per_partition",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        ),
+        keyed(
+            "bytes read for consumers but not sent yet",
+            limits.fetch_bytes.to_string(),
+            "limits.fetch_bytes",
+            "smaller responses",
+        ),
+        keyed(
+            "bytes of partially received requests and large unsent responses",
+            limits.receive_bytes.to_string(),
+            "limits.receive_bytes",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        ),
+        keyed(
+            "client connections",
+            limits.connections.to_string(),
+            "limits.connections",
+            "new connections wait in the listen backlog",
+        ),
+        keyed(
+            "concurrent client calls, including streams",
+            limits.calls.to_string(),
+            "limits.calls",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        ),
+        keyed(
+            "open fetch streams",
+            limits.fetch_streams.to_string(),
+            "limits.fetch_streams",
+            "`RESOURCE_EXHAUSTED` with a retry delay",
+        ),
+        row(
+            "size of a record batch, regardless of topic config",
+            size(BATCH_BYTES_MAX),
+            "`MESSAGE_TOO_LARGE`",
+        ),
+        row("records per batch", RECORDS_MAX.to_string(), "`INVALID_RECORD`"),
+        row(
+            "record headers per batch",
+            HEADERS_MAX.to_string(),
+            "`INVALID_RECORD`; in a compressed batch this is detected only when the records are read",
+        ),
+        row("size of a gRPC request or response", size(MESSAGE_BYTES_MAX), "status `OUT_OF_RANGE`"),
+        row(
+            "size of a message between brokers",
+            size(RAFT_MESSAGE_BYTES_MAX),
+            "status `OUT_OF_RANGE`",
+        ),
+        row(
+            "concurrent calls per client connection",
+            STREAMS_PER_CONNECTION_MAX.to_string(),
+            "HTTP/2 makes the client wait",
+        ),
+        row(
+            "concurrent calls per connection between brokers",
+            INTERNAL_STREAMS_PER_CONNECTION_MAX.to_string(),
+            "HTTP/2 makes the broker wait",
+        ),
+        row(
+            "connections on the internal listener",
+            INTERNAL_CONNECTIONS_MAX.to_string(),
+            "new connections wait in the listen backlog",
+        ),
+        row(
+            "HTTP/2 window of a stream",
+            size(STREAM_WINDOW_BYTES as usize),
+            "the client must wait for a window update, and is disconnected if it sends more",
+        ),
+        row(
+            "HTTP/2 window of a connection",
+            size(CONNECTION_WINDOW_BYTES as usize),
+            "the client must wait for a window update, and is disconnected if it sends more",
+        ),
+        row("HTTP/2 frame", size(FRAME_BYTES_MAX as usize), "the connection is closed"),
+        row("size of request headers", size(HEADERS_BYTES_MAX as usize), "the call is rejected"),
+        row(
+            "time for the TLS handshake, and again to start the HTTP/2 handshake",
+            time(HANDSHAKE_TIMEOUT),
+            "the connection is closed",
+        ),
+        row("list elements in a gRPC request", GRPC_ELEMENTS_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("time to receive a complete message", time(MESSAGE_TIMEOUT), "`REQUEST_TIMED_OUT`"),
+        row("idle time of a connection", time(KEEPALIVE_INTERVAL), "a keepalive ping is sent"),
+        row("time to answer a keepalive ping", time(KEEPALIVE_TIMEOUT), "the connection is closed"),
+    ]
+}

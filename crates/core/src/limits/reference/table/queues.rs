@@ -1,0 +1,60 @@
+//! The limits of queues.
+
+use tidelog_state::metadata::{BINDINGS_MAX, EXCHANGES_MAX, QUEUES_MAX};
+use tidelog_state::queue::{
+    ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, QUEUES_PER_TOPIC_MAX,
+};
+
+use super::{Row, row, size};
+use crate::limits::*;
+
+pub(super) fn rows() -> Vec<Row> {
+    vec![
+        row("queues in a cluster", QUEUES_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("queues on one topic", QUEUES_PER_TOPIC_MAX.to_string(), "`INVALID_REQUEST`"),
+        row("AMQP exchanges in a cluster", EXCHANGES_MAX.to_string(), "the channel is closed"),
+        row("AMQP bindings in a cluster", BINDINGS_MAX.to_string(), "the channel is closed"),
+        row("size of an AMQP message body", size(AMQP_BODY_BYTES_MAX), "the channel is closed"),
+        row(
+            "unfinished messages of one AMQP connection",
+            "half of `limits.receive_bytes`".to_owned(),
+            "the connection is closed",
+        ),
+        row(
+            "size of an SQS request that sends no message",
+            size(SQS_CONTROL_BYTES_MAX),
+            "status 413",
+        ),
+        row("JSON values in an SQS request", SQS_VALUES_MAX.to_string(), "`InvalidParameterValue`"),
+        row(
+            "size of a record that a queue delivers, uncompressed",
+            size(tidelog_types::queue::RECORD_BYTES_MAX),
+            "`MESSAGE_TOO_LARGE` on a protected topic, otherwise it is set aside",
+        ),
+        row(
+            "leased, delayed and held-back records of one queue in a partition",
+            ENTRIES_PER_QUEUE_MAX.to_string(),
+            "later records wait",
+        ),
+        row(
+            "the same for all queues of a partition",
+            ENTRIES_PER_PARTITION_MAX.to_string(),
+            "later records wait",
+        ),
+        row(
+            "delayed records of one queue in a partition",
+            DELAYED_RECORDS_MAX.to_string(),
+            "`QUEUE_FULL`",
+        ),
+        row(
+            "size of a record's id for deduplication",
+            size(RECORD_ID_BYTES_MAX),
+            "`INVALID_REQUEST`",
+        ),
+        row(
+            "AMQP consumers and `Work` streams",
+            QUEUE_CONSUMERS_MAX.to_string(),
+            "`RESOURCE_EXHAUSTED`",
+        ),
+    ]
+}
