@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use jiff::tz::TimeZone;
-use tidelog_core::config::parse_duration;
 use tidelog_core::{Error, Session, invalid, limits};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{

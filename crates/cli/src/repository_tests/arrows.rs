@@ -135,19 +135,3 @@ fn openraft_and_sled_are_each_used_by_one_crate() {
         }
     }
 }
-
-#[test]
-fn core_uses_tonic_only_for_calls_between_brokers() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/src");
-    let (mut pending, mut users) = (vec![root.clone()], Vec::new());
-    while let Some(path) = pending.pop() {
-        if path.is_dir() {
-            pending.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
-        } else if fs::read_to_string(&path).unwrap().contains("tonic::") {
-            users.push(path);
-        }
-    }
-    assert!(!users.is_empty());
-    users.retain(|path| !path.starts_with(root.join("peer")));
-    assert_eq!(users, Vec::<PathBuf>::new());
-}

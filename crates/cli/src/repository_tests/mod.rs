@@ -3,5 +3,6 @@
 
 mod arrows;
 mod cli_page;
+mod core_layers;
 mod docs;
 mod packaging;

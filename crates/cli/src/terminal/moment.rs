@@ -1,12 +1,9 @@
 //! Times and durations in the user's time zone.
 
-use std::str::FromStr;
 use std::time::Duration;
 
-use jiff::SignedDuration;
-use jiff::civil;
 use jiff::tz::TimeZone;
-use tidelog_broker::config::{self, DURATION_UNITS};
+use tidelog_broker::config::{self};
 use tidelog_broker::positions::Moment;
 use tidelog_types::Timestamp;
 

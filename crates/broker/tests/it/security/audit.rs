@@ -3,9 +3,14 @@
 use serde_json::Value;
 use tidelog_broker::config::AuthorizationMode;
 use tidelog_kafka::code;
+use tidelog_kafka::messages::OffsetCommitRequest;
+use tidelog_kafka::messages::offset_commit::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use tidelog_kafka::messages::offset_delete::OffsetDeleteRequestTopic;
 use tidelog_kafka::messages::{FindCoordinatorRequest, OffsetDeleteRequest};
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
+use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::log_service_client::LogServiceClient;
 use tidelog_proto::v1::topic_admin_service_client::TopicAdminServiceClient;
 use tidelog_proto::v1::*;
@@ -134,4 +139,45 @@ async fn a_request_with_more_changes_than_can_be_audited_is_rejected() {
     client.call(4, &with!(FindCoordinatorRequest { coordinator_keys: ["billing".into()] })).await;
     let is_rejected = async || client.call(0, &request).await.error_code == code::INVALID_REQUEST;
     eventually("the coordinator rejects the request", is_rejected).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offset_reset_is_audited_in_every_protocol_but_routine_commits_are_not() {
+    let cluster = Guarded::start(1, AuthorizationMode::Enforce).await;
+    let connect = async || {
+        let mut client = Client::connect(&cluster, 1).await;
+        plain(&mut client, "", ADMIN).await;
+        client.call(4, &with!(FindCoordinatorRequest { coordinator_keys: ["kafka".into()] })).await;
+        client
+    };
+    let commit = async |client: &mut Client, offset: i64| {
+        let partitions = vec![with!(OffsetCommitRequestPartition { committed_offset: offset })];
+        let request = OffsetCommitRequest {
+            group_id: "kafka".into(),
+            generation_id_or_member_epoch: -1,
+            topics: vec![OffsetCommitRequestTopic { name: TOPIC.into(), partitions }],
+            ..Default::default()
+        };
+        client.call(9, &request).await.topics[0].partitions[0].error_code
+    };
+    let mut consumer = connect().await;
+    eventually("the first commit is stored", async || commit(&mut consumer, 5).await == 0).await;
+    for offset in [6, 7, 7, 2] {
+        assert_eq!(commit(&mut consumer, offset).await, 0);
+    }
+    assert_eq!(commit(&mut connect().await, 9).await, 0);
+    let targets = [with!(SeekTarget { topic: TOPIC })];
+    let mut groups = GroupServiceClient::new(cluster.connect(1, ADMIN).await);
+    groups
+        .seek_group(with!(SeekGroupRequest { group_id: "native", targets: targets }))
+        .await
+        .unwrap();
+
+    let count = async |group: &str| {
+        let expected = format!("change User:admin SeekGroup Group:{group} ok x1");
+        events(&cluster).await.iter().filter(|event| **event == expected).count()
+    };
+    eventually("the last event is written", async || count("native").await == 1).await;
+    // The first commit of each connection, and the one that went back to offset 2.
+    assert_eq!(count("kafka").await, 3);
 }
