@@ -75,7 +75,7 @@ pub struct Core {
     /// The same budget for the calls that need no credentials.
     open_calls_received: Arc<Budget>,
     /// Limits how many large decompressions run concurrently. Validating a large produced batch
-    /// takes a permit, and so does decoding batches for `FetchRecords`.
+    /// takes a permit, and so does decoding compressed batches from the log.
     pub(crate) decompression_slots: Arc<Semaphore>,
     /// Limits concurrent validations of small compressed batches.
     pub(crate) validation_slots: Arc<Semaphore>,

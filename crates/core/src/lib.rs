@@ -14,43 +14,61 @@
 //! - Each **group coordinator** is a Raft group that holds consumer groups and their offsets. The
 //!   coordinator computes assignments, as in KIP-848. It also coordinates transactions.
 //!
-//! # Requests
+//! A protocol front end gets a [`Session`] for its caller from an [`Authenticator`]. The session is
+//! the only way to reach any of these. It checks the ACLs, and applies the limits and quotas.
 //!
-//! A front end gets a [`Session`] for its caller from an [`Authenticator`]. The session is the only
-//! way to reach any of these. It checks the ACLs, applies the limits and quotas, and finds the
-//! responsible Raft group.
+//! # Layers
 //!
-//! - **Writes** go through an [`Appender`]. It reserves memory, validates the batch and queues it
-//!   on the partition's leader. The ack follows when a majority has the batch on disk.
-//! - **Reads** go through a [`Reader`]. Opening one confirms the leadership with a quorum
-//!   (ReadIndex, section 6.4 of the Raft thesis), so a deposed leader cannot hide acknowledged
-//!   records.
-//! - **Other calls** are accepted by any broker, which forwards them once if it is not responsible.
-//!   Kafka would send the client to the right broker instead.
+//! A module imports only the modules below it, apart from [`Core`], which holds the state of all.
+//! `ARCHITECTURE.md` lists every module, and a test checks the order.
+//!
+//! 1. The **assembly** starts the broker (`bootstrap`), and lists what clients and other brokers can
+//!    call (`calls`, `peer`).
+//! 2. Each **feature** has one folder for its calls and its tasks: `produce`, `fetch`, `groups`,
+//!    `transactions`, [`queues`], `keys`, [`schemas`], `topics` and others.
+//! 3. The **caller** is a `session`, which `security` authenticates, authorizes and audits.
+//! 4. The **partition layer** is the features' only way to records. `cluster` finds a leader and
+//!    retries, `partition` reads and appends, `index` finds keys and ids, and `gate` serializes the
+//!    appends that depend on them.
+//! 5. The **base** has the [`config`], the [`limits`] and the [`Environment`].
+//!
+//! # Writes
+//!
+//! 1. A producer's batch arrives at its partition's leader, in an [`Appender`]. If the broker has
+//!    built the batch, as for a queue, `partition` first takes it to the leader.
+//! 2. `partition` reserves memory, and checks the batch against the topic's rules.
+//! 3. `produce` checks its schemas. If the batch opens a transaction, the coordinator must agree
+//!    first (KIP-890).
+//! 4. `partition` queues the batch for Raft, in the order of arrival. The ack follows when a majority
+//!    has it on disk.
+//!
+//! A conditional or deduplicated append takes a turn at the partition's gate instead, where it sees
+//! every earlier append before it is decided.
+//!
+//! # Reads
+//!
+//! 1. `partition` decides whether this broker's replica may serve the read. That is the leader,
+//!    unless the caller has a token that a follower has reached.
+//! 2. A quorum confirms the leadership (ReadIndex, section 6.4 of the Raft thesis), so a deposed
+//!    leader cannot hide acknowledged records. A [`Reader`] does this once, when it opens.
+//! 3. `partition` reads whole batches. A read-committed read stops at the last stable offset, and
+//!    finds the aborted transactions (KIP-98).
+//!
+//! # Forwarding and retries
+//!
+//! Kafka sends a client to the responsible broker. Tidelog does that only for streams of batches and
+//! for Kafka's own APIs. Any broker accepts the other calls, forwards them once, and retries through
+//! a failover. Each call says whether it may be repeated after a lost response. If not, the client
+//! gets the error, with `maybe_written` set.
 //!
 //! Every failure is an [`Error`], with one of Kafka's error codes. It is the same type in the core,
 //! between brokers and on the wire, so a code from a newer broker reaches the client unchanged.
-//!
-//! # Modules
-//!
-//! | Module | Holds |
-//! |---|---|
-//! | `session`, [`auth`] | the entry point, and authorization |
-//! | `security` | authentication, ACLs, quotas and the audit log |
-//! | `api` | the calls of a session |
-//! | [`queues`] | leases records to workers, and relays them to any broker |
-//! | `partition` | the one writer for records that the broker encodes, and the partition of a key |
-//! | `tls` | the certificates of the listeners, and of connections to other brokers |
-//! | `peer` | calls between brokers; the only module that uses gRPC |
-//! | `cluster` | this broker's copy of the metadata, and proposals to the controller |
-//! | `bootstrap` | identity, forming or joining a cluster, starting the background tasks |
-//! | `replicas`, `controller`, `coordinator` | the background tasks of each role |
-//! | [`config`], [`limits`], `metrics` | these also generate their pages in `docs/` |
 //!
 //! # Invariants
 //!
 //! - Only Raft decides what is committed, and no read goes beyond the high watermark.
 //! - A call is authorized on the broker where it enters, and is forwarded at most once.
+//! - A broker's own retry never writes a record twice.
 //! - Only a committed metadata command deletes a replica.
 //! - Memory is reserved before it is used. Without it, producers are told to retry or are slowed
 //!   down, and consumers get smaller responses.

@@ -1,4 +1,4 @@
-//! How a broker starts. It reads its `identity` from the data directory. Without one, it either
+//! How a broker starts. It reads its [`Identity`] from the data directory. Without one, it either
 //! forms a new cluster with the other initial brokers (`formation`) or joins an existing one
 //! through a seed (`join`). Brokers exchange identities in a `handshake` before any Raft message,
 //! so a broker with a wiped disk never votes under its old identity. Then `run` opens the metadata

@@ -1,5 +1,6 @@
 //! Consumer groups. Any broker accepts a call and forwards it to the leader of the group's
-//! coordinator. The calls of Kafka clients are in [`kafka`].
+//! coordinator. The calls of Kafka clients are in [`kafka`], and the leader's background tasks in
+//! `coordinator`.
 
 mod commit;
 pub(crate) mod coordinator;

@@ -61,7 +61,8 @@ impl Step {
             (step.next, step.last_crc) = (batch.next_offset(), batch.crc());
             match step.add_batch(batch, selection) {
                 Err(err) if selection.keys.is_some() => return Err((base, err)),
-                // A queue's own batches are always readable. Another one must not block the queue.
+                // Skip an unreadable batch if only ids are indexed. A producer wrote it, not the queue,
+                // and failing would block every send to the queue.
                 _ if step.is_full() => break,
                 _ => {}
             }

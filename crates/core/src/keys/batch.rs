@@ -133,7 +133,8 @@ async fn first_result(
     let count = first.and_then(|first| number_header::<usize>(first, RECORD_COUNT));
     let mut versions = Vec::new();
     for (offset, new) in offsets.iter().zip(&request.records) {
-        // Compaction may have removed a record, but only from a topic without versions.
+        // In a topic without versions, compaction may have removed the record within the window. It
+        // then counts as equal, and has version 0 like all others.
         let old = stored.get(offset);
         let is_same = |old: &Record, new: &Record| {
             old.key == new.key && (*offset == base || count.is_some() || follows(first, old, new))

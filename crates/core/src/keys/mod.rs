@@ -7,10 +7,9 @@
 //!
 //! `append` checks a request on its own. In the partition's [gate](crate::gate), `batch` then takes
 //! all waiting appends, looks up their keys and ids, and evaluates their conditions in order
-//! (`decision`). It writes the accepted
-//! records as one batch, which the sequencer refuses unless it starts exactly where the log ended
-//! when the gate looked. So a decision takes effect only on the state that it was made for, whatever
-//! happened to the leadership in between.
+//! (`decision`). It writes the accepted records as one batch, which the sequencer refuses unless it
+//! starts exactly where the log ended when the gate looked. So a decision takes effect only on the
+//! state that it was made for, whatever happened to the leadership in between.
 //!
 //! # Reads
 //!

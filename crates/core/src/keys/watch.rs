@@ -223,7 +223,9 @@ impl Follower {
         let mut page = self.watched.session.scan_keys(request).await?;
         let start = *self.next.get_or_insert(page.end_offset);
         if start < page.complete_from {
-            return Err(expired("some changes since the token may have expired"));
+            return Err(expired(
+                "retention or compaction may have deleted changes that are newer than the token",
+            ));
         }
         let newest = page.records.iter().map(|record| record.offset + 1).max();
         self.goal = self.goal.max(newest).max(Some(page.end_offset));

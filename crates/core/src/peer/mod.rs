@@ -1,9 +1,8 @@
-//! Calls between brokers. This is the only part of the crate that uses gRPC.
+//! The services that only brokers call: `RaftService`, `controller`, `propagation`, `transactions`,
+//! `queues`, `activity` and `health`.
 //!
-//! A broker sends a request to another broker through `forward`, over the pooled `connections`. It
-//! serves seven services that only brokers call: `RaftService`, `controller`, `propagation`,
-//! `transactions`, `queues`, `activity` and `health`. A forwarded client request arrives at the ordinary
-//! public service on the internal listener.
+//! A broker sends its requests through `cluster::forward`. A forwarded client request arrives at the
+//! ordinary public service on the internal listener.
 
 mod activity;
 mod admission;

@@ -13,10 +13,12 @@ pub(crate) const WARNINGS_MAX: usize = 20;
 /// How long a drop or a misplaced record is reported.
 const RECENT: Duration = Duration::from_secs(15 * 60);
 
-/// One line per problem. Records that were set aside come first, because they need an operator.
+/// One line per problem. Dead letters that cannot be written come first, because they may need an
+/// operator.
 pub(crate) fn warnings(core: &Core) -> Vec<String> {
     let all = core.queues.progress.all();
-    let lines = all.iter().filter_map(set_aside).chain(all.iter().flat_map(recent));
+    let lines = all.iter().filter_map(|status| set_aside(status).or_else(|| stuck(status)));
+    let lines = lines.chain(all.iter().flat_map(recent));
     lines.take(WARNINGS_MAX).collect()
 }
 
@@ -31,8 +33,15 @@ fn set_aside(status: &QueueStatus) -> Option<String> {
     ))
 }
 
+/// Dead letters that wait after an error that may pass, such as an offline dead-letter topic.
+fn stuck(status: &QueueStatus) -> Option<String> {
+    let (count, error) = (status.progress.dying, &status.progress.dead_letter_error);
+    (!error.is_empty())
+        .then(|| line(status, &format!("cannot write {count} dead letter(s): {error}")))
+}
+
 fn recent(status: &QueueStatus) -> impl Iterator<Item = String> {
-    // These drops are what a client has asked for.
+    // A client has asked for these drops, so they are no problem.
     let is_requested =
         |reason| matches!(reason, DropReason::Purged | DropReason::Skipped | DropReason::Duplicate);
     let drops = status.dropped_at.iter();

@@ -8,7 +8,7 @@
 //! - The **relay** runs on the broker that has the client's connection. It finds the leaders,
 //!   retries through failovers, batches sends, and renews the leases of connected consumers.
 //!
-//! Every protocol uses the relay through [`Queues`], which authorizes the caller.
+//! Every protocol uses the relay through [`Queues`] (`calls`), which authorizes the caller.
 //!
 //! # Invariants
 //!

@@ -116,7 +116,7 @@ impl Registry<'_> {
         Box::pin(async move {
             self.authorize(Operation::Write, subject)?;
             if import.id.is_some() {
-                // All subjects share the ids, and the highest one would leave none for them.
+                // All subjects take their ids from one counter. Importing a very high id would exhaust it.
                 self.session.authorize(Operation::AlterConfigs, Resource::Cluster)?;
             }
             let _permit = self.session.admit(Class::Schema)?;

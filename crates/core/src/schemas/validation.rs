@@ -48,7 +48,7 @@ pub(crate) async fn check(
     deadline: Instant,
 ) -> Result<(), Error> {
     let attempts = async {
-        // As for the framing, only one batch at a time may decompress to a large size.
+        // To bound memory, only one batch at a time may decompress to a large size.
         let (mut slots, mut bytes_max, mut is_fresh) =
             (&core.validation_slots, limits::SMALL_BATCH_BYTES_MAX, false);
         loop {

@@ -14,7 +14,8 @@
 //!    credential expires.
 //!
 //! The users, tokens, ACLs and quotas are part of the replicated metadata, so these checks need no
-//! call to another broker.
+//! call to another broker. `calls` changes them. `permit` authorizes a write that reaches its topic
+//! indirectly, and `call_limits` bounds the concurrent calls.
 //!
 //! # Invariants
 //!

@@ -47,8 +47,8 @@ impl Machine {
         let (name, present) = (&topic.name, topic.partitions.len());
         if present != first as usize {
             let message = format!(
-                "topic {name} has {present} partitions, but the assignment starts at partition \
-                 {first}"
+                "cannot add partitions from number {first} on: topic {name} now has {present}, so \
+                 describe it again and repeat the request"
             );
             return Err(Rejection::new(ErrorCode::InvalidPartitions, message));
         }

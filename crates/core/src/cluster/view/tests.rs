@@ -7,6 +7,7 @@ use tidelog_state::metadata::{BrokerSpec, ClusterId, Command};
 use tidelog_types::{BrokerId, FeatureLevel, Incarnation, Timestamp, TopicId};
 
 use super::*;
+use crate::maps::{MemoryMaps, Pair, Put, SledMaps};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::network::TcpNetwork;

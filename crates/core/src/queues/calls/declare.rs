@@ -85,7 +85,7 @@ impl Queues {
             let cluster = self.session.core.cluster()?;
             self.take_over(&cluster, new).await?;
             if cluster.machine().queues().named(&new.name).is_none() {
-                // Decide before the error can reveal whether the topic exists.
+                // Authorize first, so that the error does not reveal whether the topic exists.
                 if !self.session.may_describe(Resource::Topic(&new.topic)) {
                     self.session.authorize(Operation::Create, Resource::Topic(&new.topic))?;
                     self.session.authorize(Operation::Describe, Resource::Topic(&new.topic))?;

@@ -28,7 +28,8 @@ const MARKER_DELAY_MAX: Duration = Duration::from_secs(60 * 60);
 impl Context {
     /// The boundary at the end of the log.
     pub(super) fn end_boundary(&self, queue: &Queue) -> Boundary {
-        // The transactions are published first, so the state is consistent once both stay the same.
+        // The partition publishes its transactions before its watermarks. If the transactions are the
+        // same before and after reading the watermark, they belong to it.
         loop {
             let transactions = self.partition.transactions();
             let end = self.partition.watermarks().progress.high_watermark;

@@ -88,7 +88,7 @@ async fn send(
     let permit = match &from.delegator {
         Some(delegator) => {
             if cx.core.authorization() == AuthorizationMode::Enforce {
-                // Without its ACLs, a restarted broker would take every write for denied.
+                // Without its ACLs, a restarted broker would deny every write, and set the record aside.
                 cx.core.security_tables()?;
             }
             let session = cx.core.delegated_session(delegator);

@@ -223,7 +223,7 @@ impl ActiveQueue {
                     && (has_entry || self.has_room())
             });
             if let Some(record) = &record {
-                // The dead letter is being redriven, so it was written.
+                // The record can still be dying here, but its dead letter exists: the redrive has it.
                 if self.backlog.dying().any(|dying| dying == offset) {
                     self.backlog.finish(offset);
                 }

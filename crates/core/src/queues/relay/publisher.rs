@@ -182,7 +182,7 @@ impl Publisher {
             }
         };
         self.is_started = true;
-        // An upper bound must not refuse a record.
+        // `ready` is an estimate that can be too high. Refuse records only by the certain count.
         progress.ready = progress.ready_min.unwrap_or(progress.ready);
         let (mut accepted, mut refused) = (Vec::new(), 0);
         for outgoing in waiting {
@@ -200,7 +200,7 @@ impl Publisher {
             }
         }
         if refused > 0 {
-            // Only the counter depends on this call.
+            // Ignore a failure: this call only updates the drop counter.
             drop(self.target.inspect(InspectOperation { refused, ..Default::default() }).await);
         }
         accepted

@@ -120,7 +120,8 @@ async fn lease(
         key_runs: options.key_runs,
         consumer: options.consumer,
     };
-    // A client that names its attempt may already have the records from an earlier call.
+    // If this call is cancelled, return its records to the queue. Don't if the client has named its
+    // attempt: it may hold the same lease from an earlier call, and be working on those records.
     let mut unclaimed = Unclaimed(options.attempt.is_none().then_some((target, id)));
     let response = target.call_until(Operation::Lease(request), deadline).await?;
     unclaimed.0 = None;

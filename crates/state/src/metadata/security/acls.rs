@@ -96,8 +96,8 @@ impl AclTable {
     ) -> Option<&Acl> {
         let decide = |name: &str| self.decide(requester, operation, resource_type, name);
         let is_allowing = |acl: &&Acl| acl.permission == Permission::Allow;
-        // Try each name that an ACL mentions, and a longer name for the case that the ACL is a
-        // prefix. No ACL's name contains NUL, so only prefixes and wildcards match the longer name.
+        // If any resource is allowed, one of these is: a name in an ACL, or that name followed by NUL.
+        // The second stands for the other names under a prefix, because no literal ACL can deny it.
         self.indexes(requester, resource_type).flat_map(BTreeMap::keys).find_map(|name| {
             decide(name)
                 .filter(is_allowing)
