@@ -177,8 +177,9 @@ pub(super) fn check_exact(
 /// without a zone is in UTC, as on the console's pages.
 pub(super) fn position(text: &str, now: Timestamp) -> Result<Spec, Error> {
     let text = text.trim();
-    let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
-    let moment = || text.parse().ok().filter(|_| !is_number).map(To::Time);
+    // Other times need their `@`, or a typo such as `30s` would mean a time in 1970.
+    let is_relative = text == "now" || text.starts_with(['-', '+']);
+    let moment = || text.parse().ok().filter(|_| is_relative).map(To::Time);
     let spec = match text.parse().ok().or_else(moment) {
         Some(To::Start) => Some(START),
         Some(To::End) => Some(END),
@@ -249,8 +250,8 @@ mod tests {
             assert_eq!(read(text).as_deref(), Some(expected));
         }
         assert_eq!(
-            ["", "-5", "-1x", "99999999999999999999", "soon"].map(read),
-            [const { None }; 5]
+            ["", "-5", "-1x", "99999999999999999999", "soon", "30s", "1.000"].map(read),
+            [const { None }; 7]
         );
     }
 }
