@@ -50,6 +50,17 @@ def test_an_open_transaction_does_not_hold_up_a_send(operator, rdkafka):
     assert operator.take(topic, 1) + operator.take_all(topic) == ["job"]
 
 
+def test_sends_and_appends_share_their_ids_behind_an_open_transaction(operator, rdkafka):
+    topic = rdkafka.create_topic(config={"key.index": "true"})
+    operator.run("queue", "create", topic, "--dedup-window", "1m")
+    producer = begin(rdkafka, topic, ["open"])
+    for _ in range(2):
+        operator.run("key", "append", topic, "k", "job", "--id", "one")
+    operator.run("queue", "send", topic, "job", "-k", "k", "--id", "one")
+    producer.abort_transaction(TIMEOUT_S)
+    assert operator.take(topic, 1) + operator.take_all(topic) == ["job"]
+
+
 @pytest.mark.slow
 def test_compacted_records_are_counted_as_dropped(operator, rdkafka):
     config = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}

@@ -28,10 +28,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a call waits for a Raft group to have a leader that serves it.
 const RETRY_FOR: Duration = Duration::from_secs(3);
 
-/// An attempt gets its time from [`Admin::leader_call`].
 const TO_LEADER: Policy<'static> = Policy {
     repeat: Repeat::Idempotent,
-    attempt_timeout: Some(Duration::ZERO),
+    attempt_timeout: None,
     is_transient: &is_between_leaders,
     no_response: ErrorCode::LeaderNotAvailable,
 };
@@ -65,7 +64,7 @@ impl Admin {
             let item =
                 TransferLeaderItem { topic: topic.to_owned(), partition, to_broker_id: Some(to.0) };
             let transfer = |attempt| self.transfer_once(&cluster, group, attempt, item.clone());
-            let term = self.leader_call(&cluster, group).run(transfer).await?;
+            let term = self.leader_call(&cluster, group, TO_LEADER).run(transfer).await?;
             // Wait until the new leader has reported itself to the controller, so that the response
             // to the client's next metadata request names it.
             let is_reported = |machine: &Machine| {
@@ -115,7 +114,8 @@ impl Admin {
         Box::pin(async move {
             self.session.authorize(Operation::Describe, Resource::Cluster)?;
             let cluster = self.session.core.cluster()?;
-            let call = self.leader_call(&cluster, RaftGroupId::METADATA);
+            let policy = Policy { repeat: Repeat::Read, ..TO_LEADER };
+            let call = self.leader_call(&cluster, RaftGroupId::METADATA, policy);
             let raft = call.run(|attempt| describe_at_controller(&cluster, attempt)).await?;
             let machine = cluster.machine();
             let addresses = machine.brokers().filter_map(|broker| {
@@ -128,9 +128,14 @@ impl Admin {
     }
 
     /// A call that is retried for `RETRY_FOR`. The leader holds a transfer until the election ends.
-    fn leader_call<'a>(&self, cluster: &'a Cluster, group: RaftGroupId) -> LeaderCall<'a> {
+    fn leader_call<'a>(
+        &self,
+        cluster: &'a Cluster,
+        group: RaftGroupId,
+        policy: Policy<'a>,
+    ) -> LeaderCall<'a> {
         let deadline = self.deadline.min(Instant::now() + RETRY_FOR);
-        LeaderCall::new(cluster, group, TO_LEADER, deadline).held_for(ATTEMPT_TIMEOUT)
+        LeaderCall::new(cluster, group, policy, deadline).with_full_attempts(ATTEMPT_TIMEOUT)
     }
 }
 

@@ -20,6 +20,7 @@ impl Admin {
     ) -> Response<'a, TopicInfo> {
         Box::pin(async move {
             let (changes, _permit) = self.begin()?;
+            let configs = configs.into_iter().map(|(key, value)| (key, Some(value))).collect();
             changes.create(name, placement, configs).await
         })
     }

@@ -13,7 +13,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use tidelog_types::{BrokerId, ErrorCode, RaftGroupId};
+use tidelog_types::{BrokerId, ErrorCode, Kind, RaftGroupId};
 use tokio::time::{Instant, timeout_at};
 
 use super::Cluster;
@@ -96,6 +96,12 @@ impl<'a> LeaderCall<'a> {
     /// Extends each attempt by the time for which the leader may hold the call, as in a long poll.
     pub(crate) const fn held_for(self, hold: Duration) -> Self {
         Self { hold, ..self }
+    }
+
+    /// Gives each attempt `timeout`, even beyond the deadline, which then only ends the retries.
+    pub(crate) const fn with_full_attempts(mut self, timeout: Duration) -> Self {
+        self.policy.attempt_timeout = Some(Duration::ZERO);
+        self.held_for(timeout)
     }
 
     /// Sets whether the call may go to another broker, and so whether a retry can help.
@@ -284,9 +290,11 @@ async fn retry<T, F: Future<Output = Result<T, Failure>>>(
 }
 
 /// Whether a partition's leader, or its successor, may accept the call soon. An exhausted limit does
-/// not count: the client must slow down.
+/// not count, because the client must slow down. Neither does corruption, whose repair takes long.
 pub(crate) fn is_temporary(error: &Error) -> bool {
-    error.retriable && error.error_code() != Ok(ErrorCode::ResourceExhausted)
+    error.error_code().map_or(error.retriable, |code| {
+        matches!(code.kind(), Kind::Retry | Kind::Redirect) && code != ErrorCode::ResourceExhausted
+    })
 }
 
 #[cfg(test)]
@@ -320,7 +328,9 @@ mod tests {
     }
 
     #[test]
-    fn a_forwarded_call_and_an_exhausted_limit_are_not_retried() {
+    fn a_forwarded_call_an_exhausted_limit_and_corruption_are_not_retried() {
+        let corrupt = Error { retriable: true, ..Error::new(ErrorCode::CorruptMessage, "bad CRC") };
+        assert!(!is_retried(Repeat::Read, corrupt, true));
         assert!(is_retried(Repeat::Read, not_leader(), true));
         assert!(!is_retried(Repeat::Read, not_leader(), false));
         assert!(!is_retried(Repeat::Read, crate::exhausted("busy"), true));

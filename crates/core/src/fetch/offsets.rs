@@ -87,10 +87,14 @@ pub(crate) async fn find_offset(
 ) -> Result<Offset, Error> {
     let deadline = Instant::now() + limits::LINEARIZE_TIMEOUT;
     // The larger call may have been forwarded, but this step has not.
-    let call = LeaderCall::new(cluster, group, TO_LEADER, deadline);
+    let call = LeaderCall::new(cluster, group, TO_LEADER, deadline)
+        .with_full_attempts(limits::LINEARIZE_TIMEOUT);
     let found = call.run(|attempt| ask_leader(session, call, attempt, topic, spec, isolation));
-    // The hint would make the client send its whole call to the partition's leader.
-    found.await.map_err(|error| error.with_leader(None))
+    // A leader hint would make the client send its whole call to the partition's leader.
+    found.await.map_err(|error| match error.error_code() {
+        Ok(ErrorCode::LeaderNotAvailable) => error.with_retry_after(limits::RETRY_AFTER),
+        _ => error.with_leader(None),
+    })
 }
 
 async fn ask_leader(
@@ -103,7 +107,7 @@ async fn ask_leader(
 ) -> Result<Offset, Error> {
     let none = || {
         let message = format!("partition {topic}/{} has no leader", group.partition);
-        Error::new(ErrorCode::LeaderNotAvailable, message).with_retry_after(limits::RETRY_AFTER)
+        Error::new(ErrorCode::LeaderNotAvailable, message)
     };
     let Some(leader) = attempt.remote else {
         cluster.leader_of(group).ok_or_else(none)?;

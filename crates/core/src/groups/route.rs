@@ -79,14 +79,17 @@ pub(crate) async fn to_coordinator<C: Call>(
     let cluster = session.core.cluster()?;
     let deadline = Instant::now() + limits::COORDINATOR_TIMEOUT;
     if cluster.coordinator_of(&group).is_none() {
+        let is_change = C::OPERATION != Operation::Describe;
+        let failed =
+            |error: Error| Error { maybe_written: error.maybe_written && is_change, ..error };
         if let Some(response) = call.without_coordinators() {
             // Another broker may have just created the coordinators.
-            cluster.catch_up(deadline).await?;
+            cluster.catch_up(deadline).await.map_err(failed)?;
             if cluster.coordinator_of(&group).is_none() {
                 return response;
             }
         }
-        create_coordinators(&session.core, &cluster, deadline).await?;
+        create_coordinators(&session.core, &cluster, deadline).await.map_err(failed)?;
     }
     let routed = route(session, &cluster, &call, &group, deadline);
     let mut response = match call.wait() {

@@ -17,7 +17,7 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, rejected, unexpected, unknown_topic};
 use crate::security::audit::changes::Change;
 use crate::security::audit::requests::format_configs;
-use crate::{Error, Session, limits};
+use crate::{Error, Session, invalid, limits};
 
 /// Config names with their new values. `None` removes an override.
 pub type ConfigChanges = Vec<(String, Option<String>)>;
@@ -76,11 +76,16 @@ impl TopicChanges<'_> {
         &self,
         name: &str,
         placement: Placement,
-        configs: Vec<(String, String)>,
+        configs: ConfigChanges,
     ) -> Result<TopicInfo, Error> {
         self.session.authorize(Operation::Create, Resource::Topic(name))?;
-        let set = format_configs(configs.iter().map(|(key, value)| (&**key, Some(&**value))));
+        let set = format_configs(configs.iter().map(|(key, value)| (&**key, value.as_deref())));
         let create = async {
+            let with_value = |(key, value)| match value {
+                Some(value) => Ok((key, value)),
+                None => Err(invalid(format!("config {key} of a new topic has no value"))),
+            };
+            let configs = configs.into_iter().map(with_value).collect::<Result<_, _>>()?;
             let cluster = self.catch_up().await?;
             let id = TopicId(self.session.core.env.random_uuid().as_u128());
             let command = self.creation(&cluster, id, name.to_owned(), placement, configs);

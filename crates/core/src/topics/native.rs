@@ -15,7 +15,7 @@ use super::changes::{ConfigChanges, Dialect, Placement, TopicChanges, TopicInfo}
 use crate::auth::{Operation, Resource};
 use crate::cluster::view::describe_configs;
 use crate::request::{admin_deadline, at_most};
-use crate::{Error, Session, invalid, limits};
+use crate::{Error, Session, limits};
 
 impl Session {
     pub(crate) async fn handle_create_topics(
@@ -110,17 +110,12 @@ impl Session {
 }
 
 async fn create(changes: TopicChanges<'_>, new: NewTopic) -> Result<CreatedTopic, Error> {
-    let with_value = |ConfigValue { name, value }| match value {
-        Some(value) => Ok((name, value)),
-        None => Err(invalid(format!("config {name} of a new topic has no value"))),
-    };
-    let configs = new.configs.into_iter().map(with_value).collect::<Result<_, _>>()?;
     let placement = Placement::Automatic {
         partitions: Some(new.partitions).filter(|count| *count > 0),
         replication_factor: Some(new.replication_factor).filter(|factor| *factor > 0),
     };
     let TopicInfo { id, partitions, replication_factor, .. } =
-        changes.create(&new.name, placement, configs).await?;
+        changes.create(&new.name, placement, pairs(new.configs)).await?;
     let id = id.map(|id| id.to_string()).unwrap_or_default();
     Ok(CreatedTopic { id, partitions, replication_factor })
 }

@@ -141,7 +141,7 @@ async fn at_leader<R: Rpc, F: Future<Output = Result<R::Response, Error>>>(
     let is_transient = &|error: &Error| error.error_code() == Ok(ErrorCode::NotLeader);
     let policy = Policy { repeat, attempt_timeout: None, is_transient, no_response };
     let call = session.leader_call(cluster, at, policy, Instant::now() + LEADER_TIMEOUT);
-    call.send_or(request, local).await
+    call.with_full_attempts(LEADER_TIMEOUT).send_or(request, local).await
 }
 
 fn not_open(producer: ProducerId) -> Error {

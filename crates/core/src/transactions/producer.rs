@@ -15,7 +15,7 @@ use tracing::info;
 use super::authorized_id;
 use super::coordinator::LocalTransaction;
 use super::describe::not_found;
-use super::route::route;
+use super::route::{route, route_held};
 use crate::auth::Operation;
 use crate::{Error, Session, invalid, limits};
 
@@ -61,7 +61,8 @@ pub(crate) async fn abort(
     request: AbortTransactionRequest,
 ) -> Result<AbortTransactionResponse, Error> {
     let id = authorized_id(session, Operation::Write, &request.transactional_id)?;
-    route(session, &id, &request, deadline(), abort_local).await
+    // A repeat would find the transaction aborted, and fail.
+    route_held(session, &id, &request, deadline(), limits::MARKERS_WAIT_MAX, abort_local).await
 }
 
 async fn abort_local(transaction: LocalTransaction) -> Result<AbortTransactionResponse, Error> {

@@ -38,12 +38,6 @@ pub(super) async fn append(
     let records = records.into_iter().map(Record::decode).collect::<Result<Vec<_>, _>>();
     let records = records.map_err(|err| invalid(err.to_string()))?;
     let Context { core, cluster, partition } = &cx;
-    let replica = serving(cluster, partition.group(), Need::Leader)?.replica;
-    if let Some(rules) = replica.batch_rules().content {
-        let batch = partition::encode(&records, core.now())?;
-        let deadline = Instant::now() + limits::QUEUE_TIMEOUT;
-        validation::check(core, cluster, &replica.topic, rules, &batch, deadline).await?;
-    }
     let request = Unique { cx: cx.clone(), queue, records };
     let results = gate::submit(core, cluster, partition.group(), request).await?;
     Ok(DispatchResponse { results, ..DispatchResponse::default() })
@@ -116,11 +110,17 @@ fn id_of(record: &Record) -> Bytes {
     header(record, queue::ID).cloned().unwrap_or_default()
 }
 
+/// Only new records are validated, so a retry finds its record even if the schema has gone since.
 async fn write(turn: &Turn<'_>, records: &[Record]) -> Result<Offset, Error> {
-    let topic = turn.partition.group().topic;
+    let (core, cluster) = (turn.core(), turn.cluster());
+    let group = turn.partition.group();
     let records = Vec::from_iter(records);
-    let batch =
-        partition::encode_for_queue(turn.core(), turn.cluster(), topic, &records, None).await?;
+    let batch = partition::encode_for_queue(core, cluster, group.topic, &records, None).await?;
+    let replica = serving(cluster, group, Need::Leader)?.replica;
+    if let Some(rules) = replica.batch_rules().content {
+        let deadline = Instant::now() + limits::QUEUE_TIMEOUT;
+        validation::check(core, cluster, &replica.topic, rules, &batch, deadline).await?;
+    }
     turn.append(batch, Writer::Producer { is_broker: true, is_transactional: false }).await
 }
 
