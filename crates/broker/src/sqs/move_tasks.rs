@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tidelog_core::queues::{Access, QueueHandle, QueueId, Redriven};
+use tidelog_core::queues::{Access, QueueHandle, QueueId, RedriveLimit, Redriven};
 use tidelog_types::Timestamp;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep_until};
@@ -72,6 +72,7 @@ pub(super) async fn start(cx: &Context, request: Start) -> Result<Value, Failure
         None => Redriven::ToOrigins,
     };
     let total = source.progress(true).await?.iter().map(|it| it.ready).sum();
+    let limit = source.redrive_limit().await?;
     let (handle, queue, started) = (cx.queues.random_id(), source.queue().id, cx.core.now());
     let task = Task {
         handle: handle.clone(),
@@ -84,7 +85,7 @@ pub(super) async fn start(cx: &Context, request: Start) -> Result<Value, Failure
         total,
     };
     cx.move_tasks.add(task)?;
-    tokio::spawn(cx.move_tasks.clone().run(handle.clone(), source, which, rate, started));
+    tokio::spawn(cx.move_tasks.clone().run(handle.clone(), source, which, rate, limit));
     Ok(json!({"TaskHandle": handle}))
 }
 
@@ -157,11 +158,12 @@ impl MoveTasks {
         source: QueueHandle,
         which: Redriven,
         rate: Option<u64>,
-        until: Timestamp,
+        limit: RedriveLimit,
     ) {
         while self.update(&handle, |_| ()).is_some() {
             let next = Instant::now() + Duration::from_secs(rate.is_some().into());
-            let moved = source.redrive(&which, rate.unwrap_or(RATE_MAX) as usize, until).await;
+            let moved =
+                source.redrive_within(&which, rate.unwrap_or(RATE_MAX) as usize, &limit).await;
             self.update(&handle, |task| match moved {
                 Ok(0) => task.status = "COMPLETED",
                 Ok(moved) => task.moved += moved,

@@ -262,16 +262,20 @@ impl Queue {
     /// # Errors
     /// If the queue does not exist or has no dead-letter queue. Some records may have been moved.
     pub async fn redrive(&self) -> Result<u64, Error> {
-        let (mut total, mut until_time_ms) = (0, None);
+        let mut total = 0;
+        let mut request = v1::RedriveQueueRequest { queue: self.wire_name(), ..Default::default() };
         loop {
-            let request =
-                v1::RedriveQueueRequest { queue: self.wire_name(), max_records: 0, until_time_ms };
-            let response = call!(self.calls, redrive_queue, request).await?;
+            let response = call!(self.calls, redrive_queue, request.clone()).await?;
             if response.moved == 0 {
                 return Ok(total);
             }
             total += u64::from(response.moved);
-            until_time_ms = Some(response.until_time_ms);
+            if response.end_offsets.is_empty() {
+                // A broker of an earlier release can limit a redrive only by time.
+                request.until_time_ms = Some(response.until_time_ms);
+            } else {
+                request.end_offsets = response.end_offsets;
+            }
         }
     }
 }

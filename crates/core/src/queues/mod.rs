@@ -39,7 +39,7 @@ use tidelog_types::{ErrorCode, RaftGroupId};
 
 pub use self::calls::{
     Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues,
-    Redriven, share_groups,
+    RedriveLimit, Redriven, share_groups,
 };
 pub use self::headers::{Death, EXCHANGE, ROUTING_KEY, deaths, is_made_up};
 pub(crate) use self::headers::{digest, made_up_id, without_dead_letter_headers};

@@ -8989,20 +8989,28 @@ pub struct RedriveQueueRequest {
     /// The most records to move. 0 means 1,000, which is also the maximum.
     #[prost(uint32, tag = "2")]
     pub max_records: u32,
-    /// Moves only records that were dead-lettered at or before this time, so that a loop ends although
-    /// workers reject the records again. Absent means now. Pass the value of the first response.
+    /// Moves only records that were dead-lettered at or before this time. If a response has no
+    /// end_offsets, pass its time here instead.
     #[prost(int64, optional, tag = "3")]
     pub until_time_ms: ::core::option::Option<i64>,
+    /// Moves only records below these offsets, one for each partition of the dead-letter queue. Empty
+    /// means its current end. Pass those of the first response, so that a loop ends although workers
+    /// reject the records again. Unlike a time, this also works after a clock has jumped.
+    #[prost(int64, repeated, tag = "4")]
+    pub end_offsets: ::prost::alloc::vec::Vec<i64>,
 }
 /// RedriveQueueResponse counts the records.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedriveQueueResponse {
     /// The number of records that were moved.
     #[prost(uint32, tag = "1")]
     pub moved: u32,
-    /// The time limit that was applied.
+    /// The request's time limit, or else the current time.
     #[prost(int64, tag = "2")]
     pub until_time_ms: i64,
+    /// The offset limits that were applied. Empty from a broker of an earlier release.
+    #[prost(int64, repeated, tag = "3")]
+    pub end_offsets: ::prost::alloc::vec::Vec<i64>,
 }
 /// SendRequest writes records. Records with the same key go to the same partition, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -135,14 +135,17 @@ pub(in crate::console) async fn redrive_preview(call: &Call) -> Outcome {
 
 /// Moves the dead letters from before the preview.
 pub(in crate::console) async fn redrive(call: &Call) -> Outcome {
-    let request = v1::RedriveQueueRequest {
+    let mut request = v1::RedriveQueueRequest {
         queue: Some(named(call)),
         max_records: 0,
         until_time_ms: call.params.number("until")?,
+        end_offsets: Vec::new(),
     };
     let (started, mut moved) = (Instant::now(), 0);
     let rest = loop {
-        match call.session.redrive_queue(request.clone()).await?.moved {
+        let response = call.session.redrive_queue(request.clone()).await?;
+        request.end_offsets = response.end_offsets;
+        match response.moved {
             0 => break "",
             more => moved += more as usize,
         }

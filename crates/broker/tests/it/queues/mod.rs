@@ -1,6 +1,7 @@
 //! Queues over raw connections. `tests/compat` tests AMQP and SQS with other projects' clients.
 
 pub(crate) mod amqp_client;
+mod redrive;
 pub(crate) mod sqs_client;
 mod sqs_fuzz;
 mod work_stream;

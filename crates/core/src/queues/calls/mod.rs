@@ -26,7 +26,7 @@ pub use self::consumer::{Consumer, ConsumerEvent, ConsumerOptions};
 pub use self::declare::NewQueue;
 pub(crate) use self::exchanges::route;
 pub use self::handle::{PendingSend, QueueHandle};
-pub use self::redrive::Redriven;
+pub use self::redrive::{RedriveLimit, Redriven};
 use super::{OwnerGuard, QualifiedName, Queue, group_name, topic_name};
 use crate::auth::{Operation, Resource};
 use crate::cluster::rejected;

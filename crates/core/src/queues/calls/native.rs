@@ -8,6 +8,7 @@ use tidelog_proto::v1::{self, OffsetBound, SettleAction};
 use tidelog_types::queue::{ID, RECORDS_PER_CALL_MAX};
 use tidelog_types::{ErrorCode, Timestamp, TopicName};
 
+use super::RedriveLimit;
 use super::{Access, NewQueue, QueueHandle, Redriven};
 use crate::partition::headers::{header, set_header};
 use crate::queues::relay::settle::outcome_to_proto;
@@ -125,10 +126,18 @@ pub(crate) async fn redrive(
         return Err(invalid(format!("queue {name} has no dead-letter queue")));
     };
     let dead_letters = session.queues().open(&name.sibling(dead_letters), Access::Work).await?;
+    let mut end_offsets = request.end_offsets;
+    if end_offsets.is_empty() {
+        end_offsets = dead_letters.redrive_limit().await?.end_offsets;
+    }
     let until_time_ms = request.until_time_ms.unwrap_or_else(|| session.core.now().0);
-    let moved =
-        dead_letters.redrive(&Redriven::From(name.clone()), max, Timestamp(until_time_ms)).await?;
-    Ok(v1::RedriveQueueResponse { moved: moved as u32, until_time_ms })
+    let limit = RedriveLimit { end_offsets, until: request.until_time_ms.map(Timestamp) };
+    let moved = dead_letters.redrive_within(&Redriven::From(name.clone()), max, &limit).await?;
+    Ok(v1::RedriveQueueResponse {
+        moved: moved as u32,
+        until_time_ms,
+        end_offsets: limit.end_offsets,
+    })
 }
 
 pub(crate) async fn send(

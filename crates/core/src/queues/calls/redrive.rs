@@ -7,15 +7,16 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use tidelog_proto::v1::dispatch_request::Operation;
-use tidelog_proto::v1::{QueueDelivery, Record, ReviveOperation};
+use tidelog_proto::v1::{QueueDelivery, Receipt, Record, ReviveOperation};
 use tidelog_types::Timestamp;
 use tidelog_types::queue::{self, RECORDS_PER_CALL_MAX};
 use tracing::info;
 
 use super::{Access, QueueHandle, Response};
 use crate::partition::headers::{number_header, text_header};
+use crate::queues::relay::Target;
 use crate::queues::{
     Action, Held, QualifiedName, ReceiveOptions, digest, without_dead_letter_headers,
 };
@@ -35,15 +36,58 @@ pub enum Redriven {
     To(QualifiedName),
 }
 
+/// Which dead letters are old enough to be moved. Without a limit, a redrive would never end while
+/// its records die again.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RedriveLimit {
+    /// For each partition of the dead-letter queue, the first offset that stays. Empty for no limit.
+    pub end_offsets: Vec<i64>,
+    /// The latest time at which a record may have been dead-lettered. Brokers' clocks can differ, so
+    /// this alone does not end a redrive.
+    pub until: Option<Timestamp>,
+}
+
+impl RedriveLimit {
+    fn includes(&self, receipt: Receipt, time_ms: Option<i64>) -> bool {
+        // A partition that was added since has only newer records.
+        let end = self.end_offsets.get(receipt.partition as usize).copied().unwrap_or_default();
+        (self.end_offsets.is_empty() || receipt.offset < end)
+            && self.until.is_none_or(|until| time_ms <= Some(until.0))
+    }
+}
+
 impl QueueHandle {
-    /// Moves up to `max` records out of this dead-letter queue, and returns their number. It leaves
-    /// the records that are newer than `until`.
+    /// The limit that includes exactly the records that this dead-letter queue has now.
+    #[inline(never)]
+    pub fn redrive_limit(&self) -> Response<'_, RedriveLimit> {
+        Box::pin(async move {
+            self.authorize(Access::Work)?;
+            let end = |target: Target| async move { target.end_offset().await };
+            let end_offsets = try_join_all(self.targets().into_iter().map(end)).await?;
+            Ok(RedriveLimit { end_offsets, until: None })
+        })
+    }
+
+    /// Like [`QueueHandle::redrive_within`], with only a time as the limit.
     #[inline(never)]
     pub fn redrive<'a>(
         &'a self,
         which: &'a Redriven,
         max: usize,
         until: Timestamp,
+    ) -> Response<'a, usize> {
+        let limit = RedriveLimit { end_offsets: Vec::new(), until: Some(until) };
+        Box::pin(async move { self.redrive_within(which, max, &limit).await })
+    }
+
+    /// Moves up to `max` records out of this dead-letter queue, and returns their number.
+    #[inline(never)]
+    pub fn redrive_within<'a>(
+        &'a self,
+        which: &'a Redriven,
+        max: usize,
+        limit: &'a RedriveLimit,
     ) -> Response<'a, usize> {
         Box::pin(async move {
             self.authorize(Access::Work)?;
@@ -68,14 +112,12 @@ impl QueueHandle {
                     }
                     let mut by_queue: BTreeMap<_, Vec<_>> = BTreeMap::new();
                     for QueueDelivery { receipt, record, enqueue_time_ms, .. } in deliveries {
-                        let (held, record) = (
-                            holder.hold(receipt.unwrap_or_default(), Vec::new()),
-                            record.unwrap_or_default(),
-                        );
-                        match self
-                            .destination(which, &record)
-                            .filter(|_| enqueue_time_ms.or(record.time_ms) <= Some(until.0))
-                        {
+                        let receipt = receipt.unwrap_or_default();
+                        let record = record.unwrap_or_default();
+                        let held = holder.hold(receipt, Vec::new());
+                        let is_included =
+                            limit.includes(receipt, enqueue_time_ms.or(record.time_ms));
+                        match self.destination(which, &record).filter(|_| is_included) {
                             Some(queue) => by_queue.entry(queue).or_default().push((record, held)),
                             None => staying.push(held),
                         }

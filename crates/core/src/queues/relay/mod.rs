@@ -96,6 +96,11 @@ impl Target {
         QueuePartition::decode(self.inspect_raw(inspect).await?.progress).map_err(malformed)
     }
 
+    /// The offset after the partition's last record.
+    pub(crate) async fn end_offset(&self) -> Result<i64, Error> {
+        Ok(self.inspect_raw(InspectOperation::default()).await?.end.cast_signed())
+    }
+
     /// Finishes the ready and delayed records, and returns their number.
     pub(crate) async fn purge(&self) -> Result<u64, Error> {
         // The end is fixed first, so that a retry spares the records that were sent since.
