@@ -103,7 +103,7 @@ def test_an_open_transaction_is_listed(console: Console, rdkafka: Rdkafka, topic
     producer.produce(topic, b"pending")
     producer.flush(30)
     console.open(f"/topics/{topic}/delete")
-    console.shows("with 1 record,")
+    console.shows("with 1 record.")
     console.follow("Records")
     console.shows("holds back 1 record.")
     console.follow("open transaction")

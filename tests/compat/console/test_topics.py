@@ -62,7 +62,7 @@ def test_a_topic_is_created_configured_trimmed_and_deleted(
     console.inspect("partitions")
 
     console.follow("Delete")
-    console.shows("3 partitions with 1 record,")
+    console.shows("3 partitions with 1 record.")
     console.inspect("delete")
     console.fill({"Type the topic's name": "other"}, "Delete topic")
     console.shows(f"type {name} to confirm")
