@@ -153,28 +153,22 @@ impl Link {
     }
 
     async fn call(&self, body: RequestBody, option: &RPCOption) -> Result<ResponseBody, RpcError> {
+        served(self.exchange(body, option).await?)
+    }
+
+    /// Fails only if the peer does not respond.
+    async fn exchange(
+        &self,
+        body: RequestBody,
+        option: &RPCOption,
+    ) -> Result<Option<ResponseBody>, RpcError> {
         let control = self.connection()?.control;
         let call = control.call(self.group.to_bytes().to_vec(), body);
         let response = timeout(option.hard_ttl(), call)
             .await
             .map_err(|_| unreachable(format!("request to node {} timed out", self.peer.node())))?
             .map_err(unreachable)?;
-        match response.body {
-            Some(ResponseBody::Unavailable(reason)) => Err(unreachable(reason)),
-            Some(response) => Ok(response),
-            None => Err(unreachable("the peer sent a Raft response without a body")),
-        }
-    }
-
-    async fn request_vote(
-        &self,
-        body: RequestBody,
-        option: &RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        match self.call(body, option).await? {
-            ResponseBody::Vote(reply) => wire::vote_reply_in(reply).map_err(unreachable),
-            other => Err(unexpected(&other)),
-        }
+        Ok(response.body)
     }
 }
 
@@ -189,6 +183,22 @@ impl Drop for Link {
 
 pub(super) fn unreachable(reason: impl ToString) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(reason.to_string()))
+}
+
+/// Fails if the peer's replica did not serve the request.
+fn served(response: Option<ResponseBody>) -> Result<ResponseBody, RpcError> {
+    match response {
+        Some(ResponseBody::Unavailable(reason)) => Err(unreachable(reason)),
+        Some(response) => Ok(response),
+        None => Err(unreachable("the peer sent a Raft response without a body")),
+    }
+}
+
+fn vote_in(response: ResponseBody) -> Result<VoteResponse<TypeConfig>, RpcError> {
+    match response {
+        ResponseBody::Vote(reply) => wire::vote_reply_in(reply).map_err(unreachable),
+        other => Err(unexpected(&other)),
+    }
 }
 
 fn unexpected(response: &ResponseBody) -> RpcError {
@@ -208,7 +218,7 @@ impl NetVote<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.request_vote(RequestBody::Vote(wire::vote_request_out(&rpc.into())), &option).await
+        vote_in(self.call(RequestBody::Vote(wire::vote_request_out(&rpc.into())), &option).await?)
     }
 
     async fn pre_vote(
@@ -216,12 +226,14 @@ impl NetVote<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let response = self
-            .request_vote(RequestBody::PreVote(wire::vote_request_out(&rpc.into())), &option)
-            .await;
+        let request = RequestBody::PreVote(wire::vote_request_out(&rpc.into()));
+        let response = self.exchange(request, &option).await;
+        // A replica that must not vote responds that it is unavailable, which is also a refusal.
+        let has_responded = response.is_ok();
+        let response = response.and_then(served).and_then(vote_in);
         if !response.as_ref().is_ok_and(|response| response.vote_granted) {
             self.rejections.record(self.peer.node());
-            self.rejections.refusals.fetch_add(response.is_ok().into(), Ordering::Relaxed);
+            self.rejections.refusals.fetch_add(has_responded.into(), Ordering::Relaxed);
         }
         response
     }
