@@ -56,6 +56,7 @@ pub(crate) struct LeaderCall<'a> {
     policy: Policy<'a>,
     pub(crate) deadline: Instant,
     hold: Duration,
+    local_extension: Duration,
     may_forward: bool,
 }
 
@@ -90,12 +91,25 @@ impl<'a> LeaderCall<'a> {
         policy: Policy<'a>,
         deadline: Instant,
     ) -> Self {
-        Self { cluster, group, policy, deadline, hold: Duration::ZERO, may_forward: true }
+        Self {
+            cluster,
+            group,
+            policy,
+            deadline,
+            hold: Duration::ZERO,
+            local_extension: Duration::ZERO,
+            may_forward: true,
+        }
     }
 
     /// Extends each attempt by the time for which the leader may hold the call, as in a long poll.
     pub(crate) const fn held_for(self, hold: Duration) -> Self {
         Self { hold, ..self }
+    }
+
+    /// Extends a local attempt by the time for which it may wait for this broker's disk and CPU.
+    pub(crate) const fn extended_locally_by(self, local_extension: Duration) -> Self {
+        Self { local_extension, ..self }
     }
 
     /// Gives each attempt `timeout`, even beyond the deadline, which then only ends the retries.
@@ -150,7 +164,7 @@ impl<'a> LeaderCall<'a> {
         let known = self.leader();
         let target = hint.or(known);
         let remote = target.filter(|broker| self.may_forward && *broker != self.cluster.me.broker);
-        let grace = if remote.is_some() { GRACE } else { Duration::ZERO };
+        let grace = if remote.is_some() { GRACE } else { self.local_extension };
         let attempt = attempt(remote.map(|broker| self.remote(broker)));
         let error = tokio::select! {
             biased;

@@ -23,6 +23,10 @@ use crate::{GaugeGuard, Reservation, Session, limits};
 /// How long a fetch keeps trying to reach a leader.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long the leader may take beyond that. Large batches are decompressed in turn, and a busy
+/// leader is not an unavailable one.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
 const TO_LEADER: Policy<'static> = Policy {
     repeat: Repeat::Read,
     attempt_timeout: None,
@@ -63,7 +67,8 @@ async fn fetch_from_leader(
     let cluster = &session.core.cluster()?;
     let group = cluster.find_fresh(&request.topic, request.partition, topic_id).await?;
     let call = session.leader_call(cluster, group, TO_LEADER, Instant::now() + FETCH_TIMEOUT);
-    let read = call.held_for(bounds.wait).run(|attempt| async move {
+    let call = call.held_for(bounds.wait).extended_locally_by(READ_TIMEOUT);
+    let read = call.run(|attempt| async move {
         let Some(leader) = attempt.remote else {
             return fetch_local(session, cluster, group, request, bounds).await;
         };
