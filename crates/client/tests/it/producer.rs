@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tidelog_client::{
@@ -634,12 +635,14 @@ async fn batches_are_split_when_the_topic_limit_is_lowered() {
 
     let large = Record::to(TOPIC).value("x".repeat(300)).partition(PartitionId(0));
     let records = (200..230).map(record).chain([large]).chain((230..250).map(record));
+    // A flush reports only the batches that are unfinished when it starts.
+    cluster.world.hold(true);
     let mut deliveries = Vec::new();
     for record in records {
         deliveries.push(producer.enqueue(record).await.unwrap());
     }
-    let error = producer.flush().await.unwrap_err();
-    assert_eq!(error.code(), Some(ErrorCode::MessageTooLarge));
+    let (flushed, ()) = join(producer.flush(), async { cluster.world.hold(false) }).await;
+    assert_eq!(flushed.unwrap_err().code(), Some(ErrorCode::MessageTooLarge));
     let rejected = deliveries.iter().filter(|it| it.outcome().unwrap().is_err()).count();
     assert_eq!(rejected, 1, "only the large record fails");
     assert_eq!(cluster.world.values(TOPIC, 0), values(0..250));
