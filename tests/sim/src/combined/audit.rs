@@ -39,6 +39,7 @@ impl Mix<'_> {
         };
         self.stage.eventually(NEEDS, "queues_drain", "dead letters are stuck", is_redriven).await
             && self.becomes_idle("redriven records remain").await
+            && (self.recipe.cleanup != Cleanup::Compaction || self.reads_to_end().await)
     }
 
     pub(super) async fn audit(&self) {
@@ -95,6 +96,24 @@ impl Mix<'_> {
             }
         };
         self.stage.eventually(NEEDS, "queues_drain", what, holds).await
+    }
+
+    /// Waits until no record is above the queue's cursor. Compaction could remove such a record
+    /// after the workers have stopped, and the queue counts that drop only when it reads on.
+    async fn reads_to_end(&self) -> bool {
+        let holds = async || {
+            let queue = self.client.queue(MIXED);
+            for partition in (0..queue.describe().await?.summary.partitions).map(PartitionId) {
+                let next = queue.export(partition).await?.ok_or("it is exclusive")?.checkpoint.next;
+                let reader =
+                    self.client.reader().partition(MIXED, partition, Position::Offset(next));
+                if reader.until(Until::End).build().await?.recv().await?.is_some() {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        };
+        self.stage.eventually(NEEDS, "queues_drain", "records remain unread", holds).await
     }
 
     /// A record can still move between the two queues, so the first one is read twice.
