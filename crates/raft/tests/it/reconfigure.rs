@@ -105,9 +105,9 @@ async fn a_node_that_deleted_its_replica_does_not_bootstrap_again() {
     cluster.take_up(node(3), Bootstrap::Follows).await;
     // A replica writes the initial membership while it opens. Without one, it cannot campaign.
     for gone in [2, 3] {
-        let status = cluster.partition(node(gone)).raft_status();
-        assert_eq!(status.leadership.role, Role::Learner, "node {gone}: {status:?}");
-        assert_eq!(status.last, None, "node {gone}: {status:?}");
+        let status = || cluster.partition(node(gone)).raft_status();
+        until("the node is a learner", || status().leadership.role == Role::Learner).await;
+        assert_eq!(status().last, None, "node {gone}: {:?}", status());
     }
     cluster.produce(1, &["record 1".to_owned()]).await;
     all_hold(&cluster, &[1, 4, 5], 2).await;
