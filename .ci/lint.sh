@@ -59,7 +59,15 @@ else
     skip "google-java-format: Maven is not installed"
 fi
 
-unchecked=$(files_of '\.(go|mjs|tsx?)$' '^#!.*(deno|ts-node)')
+mapfile -t go < <(files_of '\.go$' '^//.*go run')
+if command -v go > /dev/null; then
+    gofmt -d "${go[@]}" | diff /dev/null -
+    dirname "${go[@]}" | sort -u | xargs -I FOLDER go vet -C FOLDER .
+else
+    skip "gofmt and go vet: Go is not installed"
+fi
+
+unchecked=$(files_of '\.(mjs|tsx?)$' '^#!.*(deno|ts-node)')
 if [[ -n $unchecked ]]; then
     printf 'no linter is set up for these files; add one to .ci/lint.sh:\n%s\n' "$unchecked" >&2
     exit 1

@@ -61,6 +61,8 @@ def worker_command(client: str, installed: Installed, cluster: Cluster) -> Comma
             Path(__file__).parent / "harness/teller.py",
             cluster.bootstrap,
         ]
+    if client == "sarama":
+        return [*installed.sarama(), "teller", cluster.bootstrap]
     if client != "rust":
         return [*installed.java(client, "clients"), "Teller", cluster.bootstrap]
     assert isinstance(cluster, Tidelog)
@@ -110,6 +112,7 @@ def kill_in_turn(cluster: Cluster, workers: Workers, transfers: int, kills: int)
         pytest.param("rust", 20_000, 30, marks=[pytest.mark.slow, pytest.mark.tidelog_only]),
         pytest.param("kafka4", 20_000, 30, marks=pytest.mark.jvm),
         pytest.param("kafka3", 2_000, 6, marks=pytest.mark.jvm),
+        pytest.param("sarama", 2_000, 6, marks=pytest.mark.slow),
     ],
 )
 def test_each_transfer_is_booked_exactly_once(

@@ -25,12 +25,18 @@ class Installed:
         flags: Command = JVM_FLAGS,
     ) -> Command:
         """Returns `java` with a profile of pom.xml, and our own classes, on its class path."""
-        path = [self._find(f"jars/{jars}", "a JDK and Maven") / "*"]
+        path = [self.jars(jars) / "*"]
         if classes:
             path.append(self._find(f"classes/{classes}", "a JDK and Maven"))
         logging = f"-Dorg.slf4j.simpleLogger.defaultLogLevel={log_level}"
         times = "-Dorg.slf4j.simpleLogger.showDateTime=true"
         return ["java", *flags, logging, times, "-cp", ":".join(map(str, path))]
+
+    def jars(self, profile: str) -> Path:
+        return self._find(f"jars/{profile}", "a JDK and Maven")
+
+    def sarama(self) -> Command:
+        return [self._find("sarama/service", "Go")]
 
     def node(self) -> Command:
         return ["env", f"NODE_PATH={self._find('node/node_modules', 'Node.js and npm')}", "node"]
