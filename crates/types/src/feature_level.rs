@@ -57,6 +57,10 @@ impl FeatureLevel {
     /// counters.
     pub const PROTECTION: Self = Self(15);
 
+    /// Queues may have priorities and a byte limit. Running consumer groups may change their
+    /// protocol, and the offsets of abandoned groups may expire.
+    pub const PRIORITIES: Self = Self(16);
+
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
     pub fn feature(self) -> Option<&'static Feature> {
@@ -85,7 +89,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 15] = [
+pub const FEATURES: [Feature; 16] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -160,6 +164,11 @@ pub const FEATURES: [Feature; 15] = [
         level: FeatureLevel::PROTECTION,
         name: "protection",
         allows: "the topic configs queue.protection and key.hash, and durable drop counters for queues",
+    },
+    Feature {
+        level: FeatureLevel::PRIORITIES,
+        name: "priorities",
+        allows: "queues with priorities or a byte limit, changing the protocol of a running group, and offset expiry",
     },
 ];
 

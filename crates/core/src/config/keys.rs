@@ -307,6 +307,8 @@ keys! {
     "How long the first rebalance of an empty classic group waits for more members. A short delay causes more rebalances when many members start together, and a long one delays the first record."
     "kafka.group_session_timeout": Span = kafka.group_session_timeout in "3s" to "30m";
     "How long a member with `group.protocol=consumer` may go without a heartbeat. If this is too short, a pause removes the member. If it is too long, the partitions of a crashed member go unread."
+    "kafka.offsets_retention": Span = kafka.offsets_retention in "0ms" to "3650d";
+    "How long a consumer group without members keeps its committed offsets, as with Kafka's `offsets.retention.minutes`. `0ms` keeps them forever. If this is too short, a group that returns after a pause starts from its reset position."
     "log.level": LogLevel = log.level;
     "The log level. It can be changed while the broker runs. `debug` logs a line per request."
     "log.format": LogFormat = log.format;

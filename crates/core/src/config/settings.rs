@@ -91,6 +91,8 @@ pub struct KafkaConfig {
     pub group_initial_rebalance_delay: Span,
     /// The session timeout of members that use the KIP-848 protocol.
     pub group_session_timeout: Span,
+    /// How long a group without members keeps its offsets. Zero keeps them forever.
+    pub offsets_retention: Span,
 }
 
 impl Default for KafkaConfig {
@@ -102,6 +104,7 @@ impl Default for KafkaConfig {
             default_partitions: 1,
             group_initial_rebalance_delay: Span::ms(3_000),
             group_session_timeout: Span::ms(45_000),
+            offsets_retention: Span::ms(0),
         }
     }
 }
