@@ -15,6 +15,9 @@ pub const DELIVER_AT: &str = "tidelog-deliver-at";
 /// Expires a record this many milliseconds after it is due.
 pub const TTL: &str = "tidelog-ttl-ms";
 
+/// A record's priority, from 0 to 255. A queue with priorities delivers the highest first.
+pub const PRIORITY: &str = "tidelog-priority";
+
 /// The id by which a queue with a deduplication window recognizes a repeated record.
 pub const ID: &str = "tidelog-id";
 

@@ -89,9 +89,7 @@ REFUSED: list[tuple[int, str, Call]] = [
 ]
 
 REFUSED_ARGUMENTS = {
-    "x-max-priority": 10,
     "x-queue-type": "stream",
-    "x-max-length-bytes": 1024,
     "x-overflow": "reject-publish-dlx",
     "x-unheard-of": 1,
 }

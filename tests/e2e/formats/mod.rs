@@ -2,7 +2,7 @@
 //! file holds one broker's `data`, the command output at the time (`answers.txt`), and the format
 //! versions (`formats.txt`). From folder 5 on, `kafka.txt` describes what Kafka clients stored. From
 //! folder 7 on, `security.txt` describes the users, tokens, ACLs and quotas. From folder 8 on, the
-//! data has transactions, and from folder 9 on, queues.
+//! data has transactions, from folder 9 on, queues, and from folder 12 on, priorities.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
 //! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
@@ -86,6 +86,9 @@ async fn data_of_every_format_is_read() {
         }
         if expected.contains(queues::IN_LOG) {
             queues::check(&stage);
+        }
+        if expected.contains(queues::URGENT) {
+            queues::check_priorities(&stage);
         }
         if expected.contains(events::IN_LOG) {
             events::check(&stage);
@@ -198,12 +201,14 @@ async fn write(stage: &Stage, kafka_address: &str, secrets: &Path) -> String {
     security::write(stage, secrets, security::IN_SNAPSHOT);
     transactions::write(stage, kafka_address, transactions::IN_SNAPSHOT).await;
     queues::write(stage, queues::IN_SNAPSHOT).await;
+    queues::write_priorities(stage, queues::IN_SNAPSHOT);
     events::write(stage, events::IN_SNAPSHOT);
     kafka::write(stage, kafka_address, kafka::IN_SNAPSHOT).await;
     snapshots(stage).await;
     kafka::write(stage, kafka_address, kafka::IN_LOG).await;
     transactions::write(stage, kafka_address, transactions::IN_LOG).await;
     queues::write(stage, queues::IN_LOG).await;
+    queues::write_priorities(stage, queues::IN_LOG);
     events::write(stage, events::IN_LOG);
     security::write(stage, secrets, security::IN_LOG);
     answers(stage, true)

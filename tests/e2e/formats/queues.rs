@@ -50,3 +50,32 @@ pub(super) fn check(stage: &Stage) {
         assert_eq!(receive(&format!("{name}.dlq"), &["-n", "2"]), "rejected\nfailed\n");
     }
 }
+
+/// The start of the names of the queues with priorities.
+pub(super) const URGENT: &str = "urgent-";
+
+/// Creates a queue with priorities, in which one record is acked and four are ready.
+pub(super) fn write_priorities(stage: &Stage, name: &str) {
+    let name = &format!("{URGENT}{name}");
+    let queue =
+        |args: &[&str]| ask(stage, &[&["queue", args[0], name], &args[1..]].concat(), b"").stdout;
+    queue(&["create", "--priority-max", "5", "--no-dead-letter-queue"]);
+    let configs = ["--set", "retention.ms=-1", "--set", "segment.bytes=4096"];
+    ask(stage, &[&["topic", "config", name], &configs[..]].concat(), b"");
+    for _ in 0..4 {
+        queue(&["send", &"trimmed ".repeat(400)]);
+        queue(&["receive"]);
+    }
+    ask(stage, &["topic", "trim", name, "--before", "end", "--yes"], b"");
+    queue(&["send", "low 1", "low 2"]);
+    queue(&["send", "acked", "high 1", "high 2", "--priority", "5"]);
+    assert_eq!(queue(&["receive"]), "acked\n");
+}
+
+/// Checks what [`write_priorities`] has stored under both names.
+pub(super) fn check_priorities(stage: &Stage) {
+    for name in [IN_SNAPSHOT, IN_LOG] {
+        let receive = ["queue", "receive", &format!("{URGENT}{name}"), "--wait", "30s", "-n", "4"];
+        assert_eq!(ask(stage, &receive, b"").stdout, "high 1\nhigh 2\nlow 1\nlow 2\n");
+    }
+}

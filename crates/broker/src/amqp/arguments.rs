@@ -57,6 +57,12 @@ pub(super) fn queue_settings(flags: Flags, arguments: &Table) -> Result<QueueSet
             ("x-message-ttl", _) => settings.ttl_ms = Some(number(name, value)?.max(TTL_MS_MIN)),
             ("x-expires", _) => settings.expires_ms = Some(number(name, value)?),
             ("x-max-length", _) => settings.length_max = Some(number(name, value)?),
+            ("x-max-length-bytes", _) => settings.length_bytes_max = Some(number(name, value)?),
+            ("x-max-priority", _) => {
+                settings.priority_max = number(name, value)?.try_into().map_err(|_| {
+                    Fault::precondition("invalid arg 'x-max-priority': it must be at most 255")
+                })?;
+            }
             ("x-overflow", Some("drop-head")) => {}
             ("x-overflow", Some("reject-publish")) => settings.overflow = Overflow::Reject,
             ("x-dead-letter-exchange", Some(text)) if text.len() <= 255 => {

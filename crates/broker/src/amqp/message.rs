@@ -44,7 +44,8 @@ pub(super) fn to_record(
             ));
         }
         // A client that publishes a dead letter again must not pass on the broker's own notes.
-        if !is_internal_header(name) {
+        // The priority is that of the properties, and not that of a header copied from a delivery.
+        if !is_internal_header(name) && name != queue::PRIORITY {
             value.to_plain().into_iter().for_each(|value| add(name, value));
         }
     }
@@ -54,6 +55,9 @@ pub(super) fn to_record(
             Fault::precondition("invalid expiration: it must be a number of milliseconds")
         })?;
         add(queue::TTL, ttl_ms.max(TTL_MS_MIN).to_string().into());
+    }
+    if let Some(priority) = properties.priority.filter(|priority| *priority > 0) {
+        add(queue::PRIORITY, priority.to_string().into());
     }
     if !exchange.is_empty() {
         add(EXCHANGE, exchange.to_owned().into());
@@ -149,6 +153,7 @@ fn foreign_properties(record: &Record) -> Properties {
     let mut properties = Properties::default();
     properties.headers = Some(foreign_headers(record.headers.iter()).collect());
     properties.delivery_mode = Some(PERSISTENT);
+    properties.priority = text_header(record, queue::PRIORITY).and_then(|text| text.parse().ok());
     properties
 }
 

@@ -81,6 +81,13 @@ impl NewQueue {
         self
     }
 
+    /// Delivers the records with the highest [priority](super::Message::priority) first, in each
+    /// partition. A priority above `max` counts as `max`. An ordered queue cannot have priorities.
+    pub fn priority_max(mut self, max: u8) -> Self {
+        self.settings.priority_max = max.into();
+        self
+    }
+
     /// Dead-letters a record that has been ready for this long.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.settings.ttl_ms = Some(millis(ttl));
@@ -141,6 +148,8 @@ pub struct QueueSettings {
     pub backoff_max: Duration,
     /// Whether the records of a key are delivered one at a time, in order.
     pub ordered: bool,
+    /// The highest priority, or 0 if the queue has no priorities.
+    pub priority_max: u8,
     /// How long a record may be ready.
     pub ttl: Option<Duration>,
     /// The queue that gets the dead letters.
@@ -209,9 +218,21 @@ impl Queue {
             let reason = "only AMQP and Kafka clients create queues in a namespace";
             return Err(crate::settings::invalid("namespace", &self.name.namespace, reason));
         }
+        let priority_max = new.settings.priority_max;
         let (name, settings) = (self.name().to_owned(), Some(new.settings));
         let request = v1::CreateQueueRequest { name, settings, ..new.request };
-        summary(call!(self.calls, create_queue, request).await?.summary.unwrap_or_default())
+        let created = call!(self.calls, create_queue, request).await?;
+        let created = summary(created.summary.unwrap_or_default())?;
+        // A broker of an earlier release ignores the setting.
+        if u32::from(created.settings.priority_max) != priority_max {
+            let reason = "the broker has created the queue without priorities: upgrade the cluster, and create the queue again";
+            return Err(crate::settings::invalid(
+                "priority_max",
+                &priority_max.to_string(),
+                reason,
+            ));
+        }
+        Ok(created)
     }
 
     /// Returns the queue's definition and progress.
@@ -324,6 +345,7 @@ fn summary(wire: v1::QueueSummary) -> Result<QueueSummary, Error> {
             backoff_min: duration(settings.backoff_min_ms).unwrap_or_default(),
             backoff_max: duration(settings.backoff_max_ms).unwrap_or_default(),
             ordered: settings.ordered,
+            priority_max: settings.priority_max.try_into().unwrap_or(u8::MAX),
             ttl: duration(settings.ttl_ms),
             dead_letter_queue: settings.dead_letter_queue.filter(|name| !name.is_empty()),
             dedup_window: duration(settings.dedup_window_ms),

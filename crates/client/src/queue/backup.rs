@@ -32,13 +32,37 @@ pub struct Checkpoint {
     pub next: Offset,
     /// The unfinished records below it, by offset.
     pub unfinished: Vec<Unfinished>,
+    /// For a queue with priorities or a byte limit, the further unfinished records below it, by
+    /// priority.
+    pub lanes: Vec<Lane>,
 }
 
 impl Checkpoint {
     /// Creates a checkpoint.
     #[must_use]
     pub const fn new(next: Offset, unfinished: Vec<Unfinished>) -> Self {
-        Self { next, unfinished }
+        Self { next, unfinished, lanes: Vec::new() }
+    }
+}
+
+/// The records of one priority from an offset up to [`Checkpoint::next`], apart from those with a
+/// delay. They are all unfinished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Lane {
+    /// The priority.
+    pub priority: u8,
+    /// The offset.
+    pub next: Offset,
+    /// An upper bound on the number of records.
+    pub records_max: u64,
+}
+
+impl Lane {
+    /// Creates a lane.
+    #[must_use]
+    pub const fn new(priority: u8, next: Offset, records_max: u64) -> Self {
+        Self { priority, next, records_max }
     }
 }
 
@@ -82,7 +106,12 @@ impl Queue {
         };
         let unfinished =
             checkpoint.unfinished.into_iter().map(decode).collect::<Result<_, Error>>()?;
-        let checkpoint = Checkpoint::new(offset(checkpoint.next_offset)?, unfinished);
+        let decode = |lane: v1::QueueLane| {
+            let priority = lane.priority.try_into().unwrap_or(u8::MAX);
+            Ok(Lane::new(priority, offset(lane.next_offset)?, lane.records_max))
+        };
+        let lanes = checkpoint.lanes.into_iter().map(decode).collect::<Result<_, Error>>()?;
+        let checkpoint = Checkpoint { next: offset(checkpoint.next_offset)?, unfinished, lanes };
         Ok(Some(ExportedQueue { definition, hidden_exchanges, checkpoint }))
     }
 
@@ -104,6 +133,11 @@ impl Queue {
             failures: record.failures,
             due_time_ms: record.due.map(|due| due.0),
         };
+        let encode_lane = |lane: &Lane| v1::QueueLane {
+            priority: lane.priority.into(),
+            next_offset: lane.next.to_wire(),
+            records_max: lane.records_max,
+        };
         let request = v1::ImportQueueRequest {
             queue: self.wire_name(),
             topic: topic.to_string(),
@@ -112,6 +146,7 @@ impl Queue {
             checkpoint: Some(v1::QueueCheckpoint {
                 next_offset: checkpoint.next.to_wire(),
                 unfinished: checkpoint.unfinished.iter().map(encode).collect(),
+                lanes: checkpoint.lanes.iter().map(encode_lane).collect(),
             }),
         };
         call!(self.calls, QueueBackupServiceClient::import_queue, request, READ_TIME)

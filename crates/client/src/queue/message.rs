@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tidelog_proto::v1;
-use tidelog_types::queue::{DELAY, DELIVER_AT, ID, RECORDS_PER_CALL_MAX, TTL};
+use tidelog_types::queue::{DELAY, DELIVER_AT, ID, PRIORITY, RECORDS_PER_CALL_MAX, TTL};
 use tidelog_types::{Offset, PartitionId, Timestamp};
 
 use super::{Queue, call, millis, offset};
@@ -69,6 +69,12 @@ impl Message {
     /// Dead-letters the message if no worker has taken it this long after it was due.
     pub fn ttl(self, ttl: Duration) -> Self {
         self.header(TTL, millis(ttl).to_string())
+    }
+
+    /// Sets the priority, for a queue that [has priorities](super::NewQueue::priority_max). The
+    /// default is 0, the lowest.
+    pub fn priority(self, priority: u8) -> Self {
+        self.header(PRIORITY, priority.to_string())
     }
 
     fn into_record(self, now: Timestamp) -> v1::Record {

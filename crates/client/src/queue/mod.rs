@@ -38,7 +38,7 @@ use tokio::sync::OnceCell;
 
 pub(crate) use self::admin::list;
 pub use self::admin::{NewQueue, QueueDescription, QueueProgress, QueueSettings, QueueSummary};
-pub use self::backup::{Checkpoint, ExportedQueue, Unfinished};
+pub use self::backup::{Checkpoint, ExportedQueue, Lane, Unfinished};
 pub use self::delivery::{Action, Job, Outcome, Receipt};
 pub use self::message::{Message, Sent};
 pub use self::worker::{Worker, WorkerStats};

@@ -8788,6 +8788,10 @@ pub struct QueueSettings {
     /// How long Send recognizes a repeated tidelog-id header. At most 7 days. By default, it doesn't.
     #[prost(uint64, optional, tag = "8")]
     pub dedup_window_ms: ::core::option::Option<u64>,
+    /// The highest value of the tidelog-priority header that the queue tells apart, up to 255. Each partition
+    /// delivers its highest priority first. The default of 0 turns priorities off. Needs feature level 16.
+    #[prost(uint32, tag = "9")]
+    pub priority_max: u32,
 }
 /// QueueSummary is the definition of a queue.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8919,6 +8923,9 @@ pub struct QueuePartition {
     /// The records of an ordered queue whose key belongs in another partition.
     #[prost(uint64, tag = "13")]
     pub misplaced: u64,
+    /// If the queue has a byte limit, the size of the values that certainly wait for a worker.
+    #[prost(uint64, optional, tag = "14")]
+    pub ready_bytes_min: ::core::option::Option<u64>,
 }
 /// QueueDrops counts the records that were dropped for one reason.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9169,6 +9176,23 @@ pub struct QueueCheckpoint {
     /// The unfinished records below it, by offset. At most 60,000.
     #[prost(message, repeated, tag = "2")]
     pub unfinished: ::prost::alloc::vec::Vec<UnfinishedRecord>,
+    /// For a queue with priorities or a byte limit, the further unfinished records below it, by priority.
+    #[prost(message, repeated, tag = "3")]
+    pub lanes: ::prost::alloc::vec::Vec<QueueLane>,
+}
+/// QueueLane stands for the records of one priority from an offset up to a checkpoint's next_offset, apart from
+/// those with a delay. They are all unfinished.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueLane {
+    /// The priority.
+    #[prost(uint32, tag = "1")]
+    pub priority: u32,
+    /// The offset.
+    #[prost(int64, tag = "2")]
+    pub next_offset: i64,
+    /// An upper bound on the number of records.
+    #[prost(uint64, tag = "3")]
+    pub records_max: u64,
 }
 /// UnfinishedRecord is a record that a queue has read, and not finished.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -46,7 +46,12 @@ impl Machine {
             Command::ChangeSecurity { .. } => {
                 self.require(FeatureLevel::SECURITY, "changing users, tokens, ACLs or quotas")
             }
-            Command::ChangeQueues { change } => self.require(change.level(), "a queue"),
+            Command::ChangeQueues { change } => match change.level() {
+                level @ FeatureLevel::PRIORITIES => {
+                    self.require(level, "a queue with priorities or a byte limit")
+                }
+                level => self.require(level, "a queue"),
+            },
             Command::ChangeSchemas { .. } => {
                 self.require(FeatureLevel::SCHEMAS, "the schema registry")
             }

@@ -1,7 +1,7 @@
 //! The snapshot format of the metadata.
 //!
 //! ```text
-//! version u8 = 3 to 10
+//! version u8 = 3 to 11
 //! applied      option (term u64, index u64)
 //! cluster      option u128
 //! feature_level u32, from version 4 on
@@ -31,7 +31,8 @@
 //! `security`, and is written only if there is a user, an ACL or a quota. Version 8 added `queues`,
 //! and is written only if those tables have entries. Version 9 added `schemas` and the configs for
 //! keys and schemas, and is written only once one of those is used. Version 10 added the permissions
-//! of queues, and is written only while the queue tables have such additions.
+//! of queues, and is written only while the queue tables have such additions. Version 11 has the
+//! layout of version 10, and is written only while a queue has priorities or a byte limit.
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
@@ -55,7 +56,10 @@ use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 10;
+pub const VERSION: u8 = 11;
+
+/// The snapshot version written while the queue tables have additions, but no queue has lanes.
+const VERSION_OF_ADDITIONS: u8 = 10;
 
 /// The snapshot version written once schemas or the configs for keys are used.
 const VERSION_OF_SCHEMAS: u8 = 9;
@@ -115,7 +119,7 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     } else if version == VERSION_OF_QUEUES {
         machine.queues.write(&mut writer);
     }
-    if version >= VERSION {
+    if version >= VERSION_OF_ADDITIONS {
         machine.queues.write_additions(&mut writer);
     }
     writer.finish()
@@ -126,8 +130,10 @@ fn version(machine: &Machine) -> u8 {
     let mut scopes = machine.topics().map(|topic| &topic.configs).chain([&machine.configs]);
     if machine.feature_level == FeatureLevel::FIRST {
         VERSION_OF_FIRST_LEVEL
-    } else if machine.queues.has_additions() {
+    } else if machine.queues.all().any(|queue| queue.settings.has_lanes()) {
         VERSION
+    } else if machine.queues.has_additions() {
+        VERSION_OF_ADDITIONS
     } else if !machine.schemas.is_unused()
         || machine.topics().any(|topic| topic.configs.first_event_config().is_some())
     {

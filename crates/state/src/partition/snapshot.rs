@@ -1,7 +1,7 @@
 //! The snapshot format of a partition.
 //!
 //! ```text
-//! version u8 = 5, or 4 without histories, 3 without queues, 2 without transactions either, or 1
+//! version u8 = 6, or 5 without lanes, 4 without histories, 3 without queues, 2 without transactions either, or 1
 //!              without compaction
 //! applied      option (term u64, index u64)
 //! log_start u64 | high_watermark u64 | append_time i64 | ordinal_next u64
@@ -21,6 +21,8 @@
 //! since version 5:
 //! histories    see `queue/table.rs`
 //! stable_times list of (start u64, end u64, time i64), ascending
+//! since version 6:
+//! all lanes    see `queue/table.rs`
 //! ```
 //!
 //! Writing the lowest possible version lets older builds read the snapshots during an upgrade.
@@ -39,7 +41,10 @@ use crate::queue::Tables;
 use crate::transaction::Ended;
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 5;
+pub const VERSION: u8 = 6;
+
+/// The version written for a partition that has never had a queue with priorities or a byte limit.
+const VERSION_WITHOUT_LANES: u8 = 5;
 
 /// The version written for a partition whose queues were last changed below the feature level
 /// `protection`.
@@ -55,8 +60,10 @@ const VERSION_WITHOUT_TRANSACTIONS: u8 = 2;
 const VERSION_WITHOUT_COMPACTION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
-    let version = if machine.queues.has_histories() {
+    let version = if machine.queues.has_lanes() {
         VERSION
+    } else if machine.queues.has_histories() {
+        VERSION_WITHOUT_LANES
     } else if *machine.queues != Tables::default() {
         VERSION_WITHOUT_HISTORIES
     } else if !machine.ended.is_empty() || *machine.transactions != Transactions::default() {
@@ -101,6 +108,9 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
         machine.queues.write_histories(&mut writer);
         machine.transactions.stable_times.write(&mut writer);
     }
+    if version > VERSION_WITHOUT_LANES {
+        machine.queues.write_lanes(&mut writer);
+    }
     writer.finish()
 }
 
@@ -127,6 +137,9 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     if reader.version() > VERSION_WITHOUT_HISTORIES {
         queues.read_histories(&mut reader)?;
         transactions.stable_times = Arc::new(StableTimes::read(&mut reader)?);
+    }
+    if reader.version() > VERSION_WITHOUT_LANES {
+        queues.read_lanes(&mut reader)?;
     }
     let malformed = reader.malformed();
     reader.finish()?;

@@ -1,9 +1,11 @@
 //! The leader's working copy of one queue's table.
 //!
-//! `settle` ends leases, `expiry` computes TTLs, `position` moves the whole queue, and `accounting`
-//! counts what is dropped.
+//! `settle` ends leases, `expiry` computes TTLs, `position` moves the whole queue, `lanes` sorts it by
+//! priority, and `accounting` counts what is dropped.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tidelog_types::{Offset, Timestamp, canary};
@@ -21,8 +23,8 @@ const TIMERS_PER_CALL_MAX: usize = 4_096;
 /// One queue's unfinished records in a partition, and the changes that are not replicated yet.
 ///
 /// Invariants:
-/// - Applying all results of [`Backlog::take_change`] and [`Backlog::take_history_change`] to the
-///   initial table gives `table`.
+/// - Applying all results of [`Backlog::take_change`], [`Backlog::take_history_change`] and
+///   [`Backlog::take_lanes_change`] to the initial table gives `table`.
 /// - A record leaves the table through an ack, as a dead letter, or as a counted drop.
 /// - A record has at most one lease.
 /// - In an ordered queue, the leased records of a key have one lease id. A lease starts at the key's
@@ -40,6 +42,7 @@ pub struct Backlog {
     pub(super) is_changed: bool,
     pub(super) changed_dead_lettered: BTreeSet<Offset>,
     pub(super) is_history_changed: bool,
+    pub(super) are_lanes_changed: bool,
 }
 
 /// What a queue needs to know about a record.
@@ -56,6 +59,10 @@ pub struct RecordInfo {
     pub due: Option<Timestamp>,
     /// Its own TTL.
     pub ttl_ms: Option<u64>,
+    /// The priority that its sender gave it.
+    pub priority: u8,
+    /// The size of its value.
+    pub value_bytes: u32,
 }
 
 /// The number of entries in each state.
@@ -90,6 +97,7 @@ impl Backlog {
             is_changed: false,
             changed_dead_lettered: BTreeSet::new(),
             is_history_changed: false,
+            are_lanes_changed: false,
         }
     }
 
@@ -97,7 +105,12 @@ impl Backlog {
     #[must_use]
     pub fn start(queue: Arc<Queue>, cursor: Offset) -> Self {
         let table = Table::new(cursor, queue.owns_topic);
-        Self { is_changed: true, ..Self::resume(queue, table, Timestamp(i64::MIN)) }
+        let are_lanes_changed = queue.settings.has_lanes();
+        Self {
+            is_changed: true,
+            are_lanes_changed,
+            ..Self::resume(queue, table, Timestamp(i64::MIN))
+        }
     }
 
     /// The queue's definition.
@@ -132,6 +145,18 @@ impl Backlog {
         let Index { available, leases, due, dying, .. } = &self.index;
         let (available, leased) = (available.len(), leases.len());
         Counts { available, leased, waiting: due.len(), dying: dying.len() }
+    }
+
+    /// The number of available records with one of these priorities.
+    #[must_use]
+    pub fn available_with(&self, priorities: RangeInclusive<u8>) -> usize {
+        self.index.available_by_priority.range(priorities).map(|(_, count)| count).sum()
+    }
+
+    /// The bytes of values that certainly wait for a worker, if the queue has a byte limit.
+    #[must_use]
+    pub fn ready_bytes_min(&self) -> u64 {
+        self.index.available_bytes + self.table.lanes.values().map(|lane| lane.bytes).sum::<u64>()
     }
 
     /// The number of entries that the next command will hold.
@@ -182,9 +207,9 @@ impl Backlog {
         }
     }
 
-    /// The records that can be leased now, oldest first.
+    /// The records that can be leased now, by falling priority and then oldest first.
     pub fn leasable(&self) -> impl ExactSizeIterator<Item = Offset> {
-        self.index.leasable.iter().copied()
+        self.index.leasable.iter().map(|(_, offset)| *offset)
     }
 
     /// The record after `offset` with the same key, if it may join the lease of `offset`.
@@ -251,10 +276,20 @@ impl Backlog {
         }
     }
 
-    /// Dead-letters the oldest available record, because the queue is too long. Returns whether
-    /// there was one.
+    /// Dead-letters the oldest available record of the lowest priority, because the queue is too
+    /// long. Returns false if there is none, or if a lane has a lower priority.
     pub fn drop_head(&mut self, now: Timestamp) -> bool {
-        let head = self.index.available.first().copied();
+        let Some((&lowest, _)) = self.index.available_by_priority.first_key_value() else {
+            return false;
+        };
+        let head = if self.queue.settings.priority_max == 0 {
+            self.index.available.first().copied()
+        } else if self.table.lanes.range(..lowest).next().is_some() {
+            None
+        } else {
+            let first = self.index.leasable.range((Reverse(lowest), Offset::ZERO)..).next();
+            first.map(|(_, offset)| *offset)
+        };
         head.inspect(|head| self.give_up(*head, DeathReason::MaxLength, now)).is_some()
     }
 
@@ -296,6 +331,8 @@ impl Backlog {
             timestamp: record.timestamp,
             expires: self.expiry_of(record),
             key: record.key.filter(|_| self.queue.settings.ordered),
+            priority: self.priority_of(record),
+            value_bytes: self.queue.settings.length_bytes_max.map_or(0, |_| record.value_bytes),
             deliveries: 0,
             failures: 0,
             first_delivered: Timestamp(0),

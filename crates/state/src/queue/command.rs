@@ -8,13 +8,14 @@
 //!         1 update: queue u64 | cursor u64 | retains u8 | has_had_consumer u8 | clears u8
 //!                   | list of (offset u64, option entry), by offset
 //!         2 update history: queue u64 | history | list of (offset u64, is dead-lettered u8), by offset
+//!         3 update lanes: queue u64 | lanes
 //! ```
 
 use std::collections::BTreeMap;
 
 use tidelog_types::Offset;
 
-use super::{Entry, History, QueueId};
+use super::{Entry, History, Lanes, QueueId, lanes};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
@@ -70,6 +71,13 @@ pub enum TableChange {
         history: Box<History>,
         /// The offsets that join or leave [`Table::dead_lettered`](super::Table::dead_lettered).
         dead_lettered: BTreeMap<Offset, bool>,
+    },
+    /// Replaces the lanes of a table. It needs the feature level `priorities`.
+    UpdateLanes {
+        /// The queue.
+        queue: QueueId,
+        /// The new lanes.
+        lanes: Lanes,
     },
 }
 
@@ -131,6 +139,10 @@ impl TableChange {
                     writer.flag(*is_dead_lettered);
                 });
             }
+            Self::UpdateLanes { queue, lanes } => {
+                writer.tag(3).u64(queue.0);
+                lanes::write(writer, lanes);
+            }
         }
     }
 
@@ -153,6 +165,9 @@ impl TableChange {
                 dead_lettered: reader
                     .ascending_by_key(|reader| Ok((Offset(reader.u64()?), reader.flag()?)))?,
             }),
+            3 => {
+                Ok(Self::UpdateLanes { queue: QueueId(reader.u64()?), lanes: lanes::read(reader)? })
+            }
             _ => Err(reader.malformed()),
         }
     }

@@ -188,7 +188,7 @@ pub enum DeadLetterTarget {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Overflow {
-    /// Dead-letters the oldest ready record.
+    /// Dead-letters the oldest ready record of the lowest priority.
     #[default]
     DropHead,
     /// Refuses new records.
@@ -209,6 +209,9 @@ pub struct QueueSettings {
     pub backoff_max_ms: u64,
     /// Whether the records of each key are delivered in order. It cannot change.
     pub ordered: bool,
+    /// The highest priority, which also stands for all higher ones. 0 turns priorities off. It
+    /// cannot change.
+    pub priority_max: u8,
     /// How long a record may wait for a worker, counted from when it is due.
     pub ttl_ms: Option<u64>,
     /// Whether expired records are discarded, even if the queue has a dead-letter target.
@@ -219,7 +222,10 @@ pub struct QueueSettings {
     pub dedup_window_ms: Option<u64>,
     /// The most ready records in each partition.
     pub length_max: Option<u64>,
-    /// What happens at that length.
+    /// The most bytes of values that the ready records of each partition may have. A limit cannot be
+    /// added or removed.
+    pub length_bytes_max: Option<u64>,
+    /// What happens at either limit.
     pub overflow: Overflow,
     /// Whether only the longest-connected consumer gets records.
     pub single_active_consumer: bool,
@@ -241,11 +247,13 @@ impl Default for QueueSettings {
             backoff_min_ms: 0,
             backoff_max_ms: 0,
             ordered: false,
+            priority_max: 0,
             ttl_ms: None,
             discards_expired: false,
             dead_letter: DeadLetterTarget::Discard,
             dedup_window_ms: None,
             length_max: None,
+            length_bytes_max: None,
             overflow: Overflow::DropHead,
             single_active_consumer: false,
             auto_delete: false,
@@ -269,6 +277,9 @@ impl QueueSettings {
             }
             _ => Ok(()),
         };
+        if self.ordered && self.has_lanes() {
+            return Err("an ordered queue cannot have priorities or a byte limit".to_owned());
+        }
         let delay_max = DELAY_MAX.as_millis() as u64;
         within("the lease time in ms", Some(self.lease_ms), 0, LEASE_MAX.as_millis() as u64)?;
         within("the delivery limit", self.delivery_limit, 1, u32::MAX.into())?;
@@ -279,6 +290,21 @@ impl QueueSettings {
         within("the expiry in ms", self.expires_ms, 1, i64::MAX as u64)?;
         let bytes = self.attributes.iter().map(|(name, value)| (name.len() + value.len()) as u64);
         within("the size of the attributes", Some(bytes.sum()), 0, ATTRIBUTES_BYTES_MAX as u64)
+    }
+
+    /// Whether the queue keeps its backlog in [`Lane`](super::Lane)s. That needs the feature level
+    /// `priorities`.
+    #[must_use]
+    pub const fn has_lanes(&self) -> bool {
+        self.priority_max > 0 || self.length_bytes_max.is_some()
+    }
+
+    /// Whether lanes that were filled under these settings mean the same under `other`.
+    #[must_use]
+    pub const fn has_same_lanes(&self, other: &Self) -> bool {
+        self.priority_max == other.priority_max
+            && self.length_bytes_max.is_some() == other.length_bytes_max.is_some()
+            && (!self.has_lanes() || self.read_committed == other.read_committed)
     }
 
     /// The delay before the retry that follows `failures` failed deliveries.

@@ -6,7 +6,9 @@
 //!           | settings
 //! name      namespace text | name text
 //! start     0 earliest, 1 latest, or 2 and a time i64
-//! settings  the fields in the order of the struct: numbers as u64, flags and overflow as u8
+//! settings  the fields in the order of the struct: numbers as u64, and flags as u8. `priority_max`
+//!           and `length_bytes_max` are part of the overflow
+//! overflow  u8: 1 to reject, plus 2 if priority_max u8 | length_bytes_max option u64 follow
 //! target    0 discard, 1 and a queue text, or 2, an exchange text and a routing key option text
 //!
 //! permissions  is_guest u8 | option delegator
@@ -23,6 +25,10 @@ use super::{
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
+
+/// The bits of the overflow byte.
+const REJECTS: u8 = 1;
+const HAS_LANES: u8 = 2;
 
 impl Queue {
     pub(crate) fn write(&self, writer: &mut Writer) {
@@ -120,7 +126,7 @@ impl QueueSettings {
         }
         writer.option(self.dedup_window_ms, Writer::u64);
         writer.option(self.length_max, Writer::u64);
-        writer.flag(self.overflow == Overflow::Reject);
+        self.write_overflow(writer);
         writer.flag(self.single_active_consumer);
         writer.flag(self.auto_delete);
         writer.option(self.expires_ms, Writer::u64);
@@ -129,7 +135,7 @@ impl QueueSettings {
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
+        let mut settings = Self {
             lease_ms: reader.u64()?,
             delivery_limit: reader.option(Reader::u64)?,
             backoff_min_ms: reader.u64()?,
@@ -145,13 +151,37 @@ impl QueueSettings {
             },
             dedup_window_ms: reader.option(Reader::u64)?,
             length_max: reader.option(Reader::u64)?,
-            overflow: if reader.flag()? { Overflow::Reject } else { Overflow::DropHead },
+            ..Self::default()
+        };
+        settings.read_overflow(reader)?;
+        Ok(Self {
             single_active_consumer: reader.flag()?,
             auto_delete: reader.flag()?,
             expires_ms: reader.option(Reader::u64)?,
             read_committed: reader.flag()?,
             attributes: read_pairs(reader)?,
+            ..settings
         })
+    }
+
+    fn write_overflow(&self, writer: &mut Writer) {
+        let rejects = if self.overflow == Overflow::Reject { REJECTS } else { 0 };
+        if !self.has_lanes() {
+            return writer.u8(rejects);
+        }
+        writer.tag(rejects | HAS_LANES).u8(self.priority_max);
+        writer.option(self.length_bytes_max, Writer::u64);
+    }
+
+    fn read_overflow(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let bits = reader.u8()?;
+        self.overflow = if bits & REJECTS == 0 { Overflow::DropHead } else { Overflow::Reject };
+        if bits & HAS_LANES != 0 {
+            self.priority_max = reader.u8()?;
+            self.length_bytes_max = reader.option(Reader::u64)?;
+        }
+        let expected = if self.has_lanes() { HAS_LANES } else { 0 };
+        if bits & !REJECTS == expected { Ok(()) } else { Err(reader.malformed()) }
     }
 }
 

@@ -21,6 +21,9 @@
 //!                               +----------------------------------+
 //! ```
 //!
+//! A queue with priorities or a byte limit also has unfinished records below the cursor that have no
+//! entry yet. Each [`Lane`] stands for those of one priority.
+//!
 //! A record that is finished without an ack or a dead letter is a drop, which the table's
 //! [`History`] counts with its reason.
 //!
@@ -47,6 +50,7 @@ mod definition_encoding;
 mod expiry;
 mod history;
 mod index;
+mod lanes;
 mod position;
 mod settle;
 mod table;
@@ -60,6 +64,7 @@ pub use definition::{
 };
 pub(crate) use definition_encoding::{read_name, read_pairs, write_name, write_pairs};
 pub use history::{History, Replay};
+pub use lanes::{Lane, Lanes};
 pub use settle::{Action, SettleOutcome};
 pub use table::{
     DEAD_LETTERED_MAX, DeathReason, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Entry,

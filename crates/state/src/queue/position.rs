@@ -11,6 +11,8 @@ impl Backlog {
     pub fn trim(&mut self, log_start: Offset) -> u64 {
         let gone: Vec<_> = self.table.entries.range(..log_start).map(|(at, _)| *at).collect();
         let count = gone.len() as u64 + log_start.0.saturating_sub(self.table.cursor.0);
+        let count = count + self.deferred_below(log_start);
+        self.cut_lanes(log_start);
         gone.into_iter().for_each(|offset| self.set(offset, None));
         while let Some(offset) = self.table.dead_lettered.range(..log_start).next() {
             self.forget_dead_letter(*offset);
@@ -34,7 +36,9 @@ impl Backlog {
         let start = boundary.start();
         let idle = self.table.entries.range(..start).filter(|(_, entry)| is_idle(entry));
         let purged: Vec<_> = idle.map(|(offset, _)| *offset).collect();
-        let count = purged.len() as u64 + unread;
+        let count = purged.len() as u64 + self.deferred_below(boundary.end) + unread;
+        self.doubt_lanes_below(boundary.end);
+        self.cut_lanes(start);
         purged.into_iter().for_each(|offset| self.set(offset, None));
         self.skip_to(start);
         if boundary.end > self.table.history.start.end {
@@ -46,7 +50,8 @@ impl Backlog {
 
     /// Makes exactly the records from `offset` on unfinished, and ends all leases.
     pub fn seek(&mut self, offset: Offset) {
-        let skipped = self.table.entries.range(..offset).count() as u64;
+        let skipped =
+            self.table.entries.range(..offset).count() as u64 + self.deferred_below(offset);
         let unread = offset.0.saturating_sub(self.table.cursor.0);
         self.count_drops(DropReason::Skipped, skipped + unread);
         self.restart(Boundary::new(offset, []), self.table.history.replay);
@@ -66,6 +71,9 @@ impl Backlog {
         self.table.entries.clear();
         self.changed.clear();
         self.doubted.clear();
+        if self.queue.settings.has_lanes() {
+            self.lanes_mut().clear();
+        }
         let history = self.history_mut();
         (history.start, history.replay) = (boundary, replay);
     }

@@ -4,11 +4,13 @@
 //! tables  revision u64 | list of (queue u64, table), by queue
 //! table   cursor u64 | retains u8 | has_had_consumer u8 | list of (offset u64, entry), by offset
 //! entry   timestamp i64 | expires option i64 | key option u32 | deliveries u32 | failures u32
-//!         | first_delivered i64 | lease u64 | state
+//!         | first_delivered i64 | lease u64 | optional rank | state
+//! rank    128 u8 | priority u8 | value_bytes u32, unless both are 0
 //! state   0 available | 1 leased: deadline i64 | 2 waiting: due i64
 //!         | 3 dying: reason u8, since i64, error text
 //!
 //! histories  for each table: history (see `history.rs`) | list of dead-lettered offsets u64
+//! all lanes  for each table: lanes (see `lanes.rs`)
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidelog_types::queue::DropReason;
 use tidelog_types::{Offset, Timestamp};
 
-use super::{History, QueueId, TableChange};
+use super::{History, Lanes, QueueId, TableChange, lanes};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
@@ -33,6 +35,9 @@ pub const DEAD_LETTERED_MAX: usize = 50_000;
 
 /// The most queues on one topic.
 pub const QUEUES_PER_TOPIC_MAX: usize = 100;
+
+/// The byte that starts an entry's rank. No state has this tag.
+const RANK_TAG: u8 = 128;
 
 /// Identifies a lease. The broker that asks for records draws it at random and keeps it when it
 /// retries, so a retry gets the same records.
@@ -54,11 +59,12 @@ pub struct Tables {
     revision: u64,
     tables: BTreeMap<QueueId, Table>,
     has_histories: bool,
+    has_lanes: bool,
 }
 
 /// One queue's progress in a partition.
 ///
-/// Invariant: the offsets of all entries are below the cursor.
+/// Invariant: the offsets of all entries and lanes are below the cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Table {
@@ -70,6 +76,8 @@ pub struct Table {
     pub has_had_consumer: bool,
     /// The unfinished records below the cursor.
     pub entries: BTreeMap<Offset, Entry>,
+    /// The other unfinished records below the cursor.
+    pub lanes: Lanes,
     /// The counters, and the last start, seek or purge.
     pub history: History,
     /// The records that a redrive may revive. They are replicated with the history.
@@ -86,6 +94,10 @@ pub struct Entry {
     pub expires: Option<Timestamp>,
     /// A hash of the record's key, if the queue is ordered. Keys that collide share one order.
     pub key: Option<u32>,
+    /// The record's priority in this queue.
+    pub priority: u8,
+    /// The size of the record's value if the queue has a byte limit, and otherwise 0.
+    pub value_bytes: u32,
     /// How often the record was delivered.
     pub deliveries: u32,
     /// How many of those deliveries count against the delivery limit.
@@ -166,6 +178,11 @@ impl Tables {
         self.has_histories
     }
 
+    /// Whether a leader has replicated lanes, which need the feature level `priorities`.
+    pub(crate) const fn has_lanes(&self) -> bool {
+        self.has_lanes
+    }
+
     /// The number of commands that have changed the tables.
     #[must_use]
     pub const fn revision(&self) -> u64 {
@@ -186,7 +203,7 @@ impl Tables {
 
     /// The first offset that any queue has yet to read.
     pub(crate) fn lowest_cursor(&self) -> Option<Offset> {
-        self.tables.values().map(|table| table.cursor).min()
+        self.tables.values().map(Table::first_without_entry).min()
     }
 
     pub(crate) fn apply(&mut self, changes: &[TableChange]) {
@@ -224,6 +241,11 @@ impl Tables {
                     };
                 }
             }
+            TableChange::UpdateLanes { queue, lanes } => {
+                let Some(table) = self.tables.get_mut(queue) else { return };
+                (self.has_histories, self.has_lanes) = (true, true);
+                table.lanes.clone_from(lanes);
+            }
         }
     }
 
@@ -245,7 +267,7 @@ impl Tables {
         let revision = reader.u64()?;
         let tables =
             reader.ascending_by_key(|reader| Ok((QueueId(reader.u64()?), Table::read(reader)?)))?;
-        Ok(Self { revision, tables, has_histories: false })
+        Ok(Self { revision, tables, ..Self::default() })
     }
 
     pub(crate) fn write_histories(&self, writer: &mut Writer) {
@@ -263,6 +285,21 @@ impl Tables {
         }
         Ok(())
     }
+
+    pub(crate) fn write_lanes(&self, writer: &mut Writer) {
+        self.tables.values().for_each(|table| lanes::write(writer, &table.lanes));
+    }
+
+    pub(crate) fn read_lanes(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.has_lanes = true;
+        for table in self.tables.values_mut() {
+            table.lanes = lanes::read(reader)?;
+            if table.lanes.values().any(|lane| lane.counted_from > table.cursor) {
+                return Err(reader.malformed());
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Table {
@@ -275,7 +312,12 @@ impl Table {
     /// The offset below which all records are finished.
     #[must_use]
     pub fn first_unfinished(&self) -> Offset {
-        self.entries.keys().next().copied().unwrap_or(self.cursor)
+        self.entries.keys().take(1).copied().fold(self.first_without_entry(), Offset::min)
+    }
+
+    /// The offset below which all unfinished records have an entry.
+    fn first_without_entry(&self) -> Offset {
+        self.lanes.values().map(|lane| lane.next).fold(self.cursor, Offset::min)
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -307,6 +349,10 @@ impl Entry {
         writer.u32(self.failures);
         writer.i64(self.first_delivered.0);
         writer.u64(self.lease.0);
+        if (self.priority, self.value_bytes) != (0, 0) {
+            writer.tag(RANK_TAG).u8(self.priority);
+            writer.u32(self.value_bytes);
+        }
         match &self.state {
             EntryState::Available => writer.u8(0),
             EntryState::Leased(deadline) => writer.tag(1).i64(deadline.0),
@@ -321,7 +367,7 @@ impl Entry {
 
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let time = |reader: &mut Reader<'_>| reader.i64().map(Timestamp);
-        Ok(Self {
+        let mut entry = Self {
             timestamp: time(reader)?,
             expires: reader.option(time)?,
             key: reader.option(Reader::u32)?,
@@ -329,17 +375,29 @@ impl Entry {
             failures: reader.u32()?,
             first_delivered: time(reader)?,
             lease: LeaseId(reader.u64()?),
-            state: match reader.u8()? {
-                0 => EntryState::Available,
-                1 => EntryState::Leased(time(reader)?),
-                2 => EntryState::Waiting(time(reader)?),
-                3 => {
-                    let reason = DeathReason::ALL.get(usize::from(reader.u8()?));
-                    let reason = *reason.ok_or_else(|| reader.malformed())?;
-                    EntryState::Dying { reason, since: time(reader)?, error: reader.text()?.into() }
-                }
-                _ => return Err(reader.malformed()),
-            },
-        })
+            priority: 0,
+            value_bytes: 0,
+            state: EntryState::Available,
+        };
+        let mut tag = reader.u8()?;
+        if tag == RANK_TAG {
+            (entry.priority, entry.value_bytes) = (reader.u8()?, reader.u32()?);
+            if (entry.priority, entry.value_bytes) == (0, 0) {
+                return Err(reader.malformed());
+            }
+            tag = reader.u8()?;
+        }
+        entry.state = match tag {
+            0 => EntryState::Available,
+            1 => EntryState::Leased(time(reader)?),
+            2 => EntryState::Waiting(time(reader)?),
+            3 => {
+                let reason = DeathReason::ALL.get(usize::from(reader.u8()?));
+                let reason = *reason.ok_or_else(|| reader.malformed())?;
+                EntryState::Dying { reason, since: time(reader)?, error: reader.text()?.into() }
+            }
+            _ => return Err(reader.malformed()),
+        };
+        Ok(entry)
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_client::queue::{Checkpoint, QueueProgress};
-use tidelog_client::{PartitionId, Position, Until};
+use tidelog_client::{Offset, PartitionId, Position, ReadRecord, Until};
+use tidelog_types::queue::{DELAY, DELIVER_AT};
 
-use super::model::{Id, id_of};
+use super::model::{Id, id_of, priority_in};
 use super::recipe::Cleanup;
 use super::{DEAD_MIXED, MIXED, Mix, NEEDS};
 use crate::history::Place;
@@ -98,13 +99,15 @@ impl Mix<'_> {
         self.stage.eventually(NEEDS, "queues_drain", what, holds).await
     }
 
-    /// Waits until no record is above the queue's cursor. Compaction could remove such a record
+    /// Waits until no record is above the queue's cursor or in a lane. Compaction could remove such a record
     /// after the workers have stopped, and the queue counts that drop only when it reads on.
     async fn reads_to_end(&self) -> bool {
         let holds = async || {
             let queue = self.client.queue(MIXED);
             for partition in (0..queue.describe().await?.summary.partitions).map(PartitionId) {
-                let next = queue.export(partition).await?.ok_or("it is exclusive")?.checkpoint.next;
+                let Checkpoint { next, lanes, .. } =
+                    queue.export(partition).await?.ok_or("it is exclusive")?.checkpoint;
+                let next = lanes.iter().map(|lane| lane.next).fold(next, Offset::min);
                 let reader =
                     self.client.reader().partition(MIXED, partition, Position::Offset(next));
                 if reader.until(Until::End).build().await?.recv().await?.is_some() {
@@ -146,7 +149,7 @@ impl Mix<'_> {
         while let Some(record) = reader.recv().await? {
             let checkpoint = checkpoints.get(record.partition.0 as usize);
             if entries.remove(&(record.partition, record.offset))
-                || checkpoint.is_none_or(|checkpoint| record.offset >= checkpoint.next)
+                || checkpoint.is_none_or(|checkpoint| self.is_unread(&record, checkpoint))
             {
                 stock.unfinished.insert(id_of(&record));
             }
@@ -156,5 +159,13 @@ impl Mix<'_> {
         }
         stock.compacted.extend(entries);
         Ok(())
+    }
+
+    /// Whether a record is above a checkpoint's cursor, or in one of its lanes.
+    fn is_unread(&self, record: &ReadRecord, checkpoint: &Checkpoint) -> bool {
+        let priority = priority_in(record, self.recipe.priority_max);
+        let is_delayed = [DELAY, DELIVER_AT].iter().any(|name| record.header(name).is_some());
+        let lane = checkpoint.lanes.iter().find(|lane| lane.priority == priority && !is_delayed);
+        record.offset >= lane.map_or(checkpoint.next, |lane| lane.next)
     }
 }

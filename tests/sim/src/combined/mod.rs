@@ -1,6 +1,7 @@
 //! The workload that combines a queue with the features of its topic.
 //!
-//! Each seed draws a `recipe`: how the queue came to be, what may delete its records, and its limits.
+//! Each seed draws a `recipe`: how the queue came to be, what may delete its records, its limits
+//! and its priorities.
 //! The `writers` then send through the queue, produce with old and future timestamps, and commit, abort
 //! or hold transactions. The `operator` trims, adds partitions, redrives, forges dead letters and
 //! declares short-lived queues. The `model` knows what each client has done, and `audit` compares it
@@ -15,6 +16,7 @@
 //! - `nothing_happens_early`: a message is not delivered before its delay, or expired before its TTL.
 //!   A clock jump moves both by at most its size.
 //! - `only_excess_is_evicted`: a length limit evicts nothing while few enough messages wait.
+//! - `urgent_records_come_first`: the records of a lease have falling priorities.
 //! - `keys_have_one_partition`: a topic with `key.hash` accepts a key in only one partition.
 //! - `queues_drain`: the workers get everything, even behind a record that is set aside. Only a lease
 //!   or a delay that a clock jump has prolonged may remain.
@@ -125,6 +127,8 @@ impl Mix<'_> {
             match queue.receive(dice.within(1..6) as usize, LEASE).await {
                 Ok(jobs) => {
                     jobs.iter().for_each(|job| self.model.borrow_mut().delivered(&job.record));
+                    let records = Vec::from_iter(jobs.iter().map(|job| &job.record));
+                    self.model.borrow_mut().leased_together(&records, self.recipe.priority_max);
                     for job in jobs {
                         self.handle(&queue, &job, &mut dice).await;
                     }

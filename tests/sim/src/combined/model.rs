@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tidelog_client::{Offset, PartitionId, ReadRecord};
+use tidelog_types::queue::PRIORITY;
 
-use super::recipe::TTL;
+use super::recipe::{PRIORITY_MAX, TTL};
 use crate::history::Place;
 use crate::workload::now;
 
@@ -51,6 +52,17 @@ pub(super) enum Fate {
 pub(super) fn id_of(record: &ReadRecord) -> Id {
     let digits = record.value.iter().flatten().take_while(|byte| byte.is_ascii_digit());
     digits.fold(0, |id, digit| id * 10 + usize::from(digit - b'0'))
+}
+
+/// The priority that a message is sent with.
+pub(super) fn priority_of(id: Id) -> u8 {
+    [0, 0, PRIORITY_MAX, 1, 0, PRIORITY_MAX + 1, 1][id % 7]
+}
+
+/// The priority that a record has in a queue whose highest one is `max`.
+pub(super) fn priority_in(record: &ReadRecord, max: u8) -> u8 {
+    let text = record.header(PRIORITY).and_then(|text| std::str::from_utf8(text).ok());
+    text.and_then(|text| text.parse::<u8>().ok()).unwrap_or_default().min(max)
 }
 
 impl Message {
@@ -102,6 +114,16 @@ impl Model {
     pub(super) fn delivered(&mut self, record: &ReadRecord) {
         let message = self.seen(record);
         self.check_age(record, message.delay, "was delivered");
+    }
+
+    /// Checks the order of the records of one lease, which the leader has chosen at one moment.
+    pub(super) fn leased_together(&mut self, records: &[&ReadRecord], priority_max: u8) {
+        let priorities =
+            Vec::from_iter(records.iter().map(|record| priority_in(record, priority_max)));
+        if !priorities.is_sorted_by(|earlier, later| earlier >= later) {
+            let what = format!("a lease has the priorities {priorities:?}");
+            self.violations.push(("urgent_records_come_first", what));
+        }
     }
 
     /// Checks a record of the dead-letter topic. `may_evict` says whether the queue was too long.

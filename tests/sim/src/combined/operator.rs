@@ -75,7 +75,7 @@ impl Mix<'_> {
             3 => {
                 let mut definition = recipe.definition();
                 (definition["expires_ms"], definition["dead_letter"]) = (1_500.into(), ().into());
-                definition["length_max"] = ().into();
+                (definition["length_max"], definition["length_bytes_max"]) = (().into(), ().into());
                 let at = TopicPartition { topic: topic.clone(), partition };
                 let end = admin.list_offsets([(at, OffsetAt::Latest)]).await.remove(0).1?;
                 let (side, end) =

@@ -21,6 +21,9 @@ pub(super) const TTL: Duration = Duration::from_secs(4 * 24 * 60 * 60);
 /// The length limit of a queue whose writers stay below it.
 pub(super) const RESPECTED_LENGTH: usize = 24;
 
+/// The highest priority of a queue that has them. Some messages have a higher one.
+pub(super) const PRIORITY_MAX: u8 = 3;
+
 /// A second queue on the topic.
 pub(super) const SIDE: &str = "mixed.side";
 
@@ -32,6 +35,10 @@ pub(super) struct Recipe {
     pub(super) dead_letters: DeadLetters,
     pub(super) partitions: u32,
     pub(super) is_ordered: bool,
+    /// The highest priority, or 0.
+    pub(super) priority_max: u8,
+    /// Whether the length limit is in bytes.
+    pub(super) limits_bytes: bool,
     /// How far the clock jumps of the plan can move a deadline.
     pub(super) clock_error: Duration,
 }
@@ -85,13 +92,20 @@ impl Recipe {
         let cleanup = dice.pick(&[Protected, Protected, Trims, Compaction]);
         let is_unprotected = matches!(origin, TopicFirst | Restored) && length != Respected;
         let jumps = plan.faults.iter().filter(|fault| fault.kind == Kind::ClockJump).count();
+        // An ordered queue has no lanes.
+        let mut lanes = Dice::new(plan.seed, "lanes");
+        let has_lanes = lanes.percent(50);
+        let limits_bytes = has_lanes && length != Unlimited && lanes.percent(60);
+        let has_priorities = has_lanes && (!limits_bytes || lanes.percent(50));
         Self {
             origin,
             cleanup: if is_unprotected { cleanup } else { Protected },
             length,
             dead_letters: dice.pick(&[Kept, Kept, Discarded, TooLarge]),
             partitions: dice.within(1..3) as u32,
-            is_ordered: dice.percent(50),
+            is_ordered: dice.percent(50) && !has_lanes,
+            priority_max: if has_priorities { PRIORITY_MAX } else { 0 },
+            limits_bytes,
             clock_error: CLOCK_JUMP_MAX * jumps as u32,
         }
     }
@@ -144,7 +158,7 @@ impl Recipe {
     fn new_queue(self, replicas: u32) -> NewQueue {
         let new = NewQueue::new().partitions(self.partitions).replication_factor(replicas);
         let new = new.ordered(self.is_ordered).lease(LEASE).delivery_limit(0).ttl(TTL);
-        let new = new.backoff_min(LOOK).backoff_max(LEASE);
+        let new = new.backoff_min(LOOK).backoff_max(LEASE).priority_max(self.priority_max);
         if self.dead_letters == DeadLetters::Discarded { new.discard_dead_letters() } else { new }
     }
 
@@ -155,6 +169,11 @@ impl Recipe {
             Length::Respected => Some(RESPECTED_LENGTH),
             Length::Exceeded => Some(8),
         };
+        // Few enough records of any size respect the limit, but a few small ones exceed it.
+        let record_bytes =
+            if self.length == Length::Respected { self.batch_bytes_max() } else { 20 };
+        let bytes_max = length_max.filter(|_| self.limits_bytes).map(|max| max * record_bytes);
+        let length_max = length_max.filter(|_| !self.limits_bytes);
         let keeps_letters = self.dead_letters != DeadLetters::Discarded;
         json!({
             "owns_topic": false, "lease_ms": LEASE.as_millis(), "ordered": self.is_ordered,
@@ -163,6 +182,7 @@ impl Recipe {
             "dead_letter": keeps_letters.then(|| json!({"queue": DEAD_MIXED})),
             "dedup_window_ms": self.dedup_window().map(|window| window.as_millis()),
             "length_max": length_max, "rejects_overflow": false, "single_active_consumer": false,
+            "length_bytes_max": bytes_max, "priority_max": self.priority_max,
             "auto_delete": false, "read_committed": true, "attributes": {}, "exchanges": [],
         })
     }

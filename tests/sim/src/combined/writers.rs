@@ -6,9 +6,10 @@ use tidelog_client::queue::Message as Outgoing;
 use tidelog_client::{
     Clock, PartitionId, Producer, Record, Recovery, Timestamp, TransactionalProducer,
 };
+use tidelog_types::queue::PRIORITY;
 use tokio::time::sleep;
 
-use super::model::{Fate, Id, Message};
+use super::model::{Fate, Id, Message, priority_of};
 use super::recipe::{Cleanup, Length, RESPECTED_LENGTH};
 use super::{MIXED, Mix};
 use crate::dice::Dice;
@@ -49,7 +50,7 @@ impl Mix<'_> {
             let id = self.model.borrow_mut().add(planned);
             let limit = dice.percent(LARGE_PERCENT).then_some(self.recipe.batch_bytes_max() / 2);
             let mut message = Outgoing::new(value(id, limit, &mut dice));
-            message = message.key(planned.key.to_string());
+            message = message.key(planned.key.to_string()).priority(priority_of(id));
             message = planned.ttl.into_iter().fold(message, Outgoing::ttl);
             if !planned.delay.is_zero() {
                 message = message.delay(planned.delay);
@@ -115,7 +116,7 @@ impl Mix<'_> {
         let id = self.model.borrow_mut().add(planned);
         let shift = dice.pick(&[0, 0, -30 * DAY_MS, DAY_MS / 48]);
         let mut record = Record::to(MIXED).key(planned.key.to_string());
-        record = record.value(value(id, limit, dice));
+        record = record.value(value(id, limit, dice)).header(PRIORITY, priority_of(id).to_string());
         record = record.timestamp(Timestamp(SimClock::default().now().0 + shift));
         if self.recipe.has_key_hash() && dice.percent(10) {
             // Another client's partitioner.
@@ -139,6 +140,7 @@ impl Mix<'_> {
             let planned = self.plan_message(Fate::Uncommitted, dice);
             let id = self.model.borrow_mut().add(planned);
             let record = Record::to(MIXED).key(planned.key.to_string()).value(format!("{id}/"));
+            let record = record.header(PRIORITY, priority_of(id).to_string());
             // If this fails, so does the commit.
             drop(transaction.send(record).await);
             ids.push(id);

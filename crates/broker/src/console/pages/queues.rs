@@ -99,7 +99,7 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
             "settings": {
                 "lease_ms": settings.lease_ms, "delivery_limit": settings.delivery_limit, "ordered": settings.ordered,
                 "backoff_min_ms": settings.backoff_min_ms, "backoff_max_ms": settings.backoff_max_ms,
-                "ttl_ms": settings.ttl_ms, "dedup_window_ms": settings.dedup_window_ms,
+                "ttl_ms": settings.ttl_ms, "dedup_window_ms": settings.dedup_window_ms, "priority_max": settings.priority_max,
             },
         }),
     ))

@@ -102,6 +102,18 @@ pub(super) struct SavedProgress {
     pub(super) next: u64,
     /// The unfinished records below it, by offset.
     pub(super) unfinished: Vec<SavedEntry>,
+    /// For a queue with priorities or a byte limit, the further unfinished records below it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) lanes: Vec<SavedLane>,
+}
+
+/// The undelayed records of one priority from the offset `next` on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SavedLane {
+    pub(super) priority: u8,
+    pub(super) next: u64,
+    pub(super) records_max: u64,
 }
 
 /// An unfinished record that its queue has read.

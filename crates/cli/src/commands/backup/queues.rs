@@ -1,11 +1,11 @@
 //! Exports and restores the queues of a topic.
 
-use tidelog_client::queue::{Checkpoint, QueueSummary, Unfinished};
+use tidelog_client::queue::{Checkpoint, Lane, QueueSummary, Unfinished};
 use tidelog_client::{Client, ErrorCode};
 use tidelog_types::queue::PROTECTION_CONFIG;
 use tidelog_types::{Offset, PartitionId, Timestamp, TopicName};
 
-use super::format::{Head, SavedEntry, SavedProgress, SavedQueue};
+use super::format::{Head, SavedEntry, SavedLane, SavedProgress, SavedQueue};
 use super::import::Import;
 use super::imported::RestoredQueue;
 use super::positions::Positions;
@@ -157,6 +157,8 @@ impl SavedQueue {
         let ascends = |progress: &SavedProgress| {
             let offsets = progress.unfinished.iter().map(|entry| entry.offset);
             offsets.chain([progress.next, i64::MAX as u64]).is_sorted_by(|low, high| low < high)
+                && progress.lanes.is_sorted_by(|low, high| low.priority < high.priority)
+                && progress.lanes.iter().all(|lane| lane.next <= progress.next)
         };
         self.partitions.len() == partitions as usize && self.partitions.iter().all(ascends)
     }
@@ -167,6 +169,7 @@ impl SavedQueue {
             let offsets =
                 progress.unfinished.iter().flat_map(|entry| [entry.offset, entry.offset + 1]);
             offsets
+                .chain(progress.lanes.iter().map(|lane| lane.next))
                 .chain([progress.next])
                 .for_each(|offset| positions.add_commit(partition, offset));
         }
@@ -181,8 +184,14 @@ impl SavedProgress {
             failures: record.failures,
             due_ms: record.due.map(|due| due.0),
         };
+        let save_lane = |lane: &Lane| SavedLane {
+            priority: lane.priority,
+            next: lane.next.0,
+            records_max: lane.records_max,
+        };
         Self {
             next: checkpoint.next.0,
+            lanes: checkpoint.lanes.iter().map(save_lane).collect(),
             unfinished: checkpoint.unfinished.iter().map(save).collect(),
         }
     }
@@ -199,6 +208,11 @@ impl SavedProgress {
             record.due = entry.due_ms.map(Timestamp);
             record
         };
-        Checkpoint::new(Offset(moved(self.next)), saved.map(restore).collect())
+        let mut checkpoint =
+            Checkpoint::new(Offset(moved(self.next)), saved.map(restore).collect());
+        let restore =
+            |lane: &SavedLane| Lane::new(lane.priority, Offset(moved(lane.next)), lane.records_max);
+        checkpoint.lanes = self.lanes.iter().map(restore).collect();
+        checkpoint
     }
 }

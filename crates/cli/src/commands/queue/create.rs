@@ -43,6 +43,9 @@ pub(crate) struct CreateArgs {
     /// Deliver a record only after all earlier records of its key are finished
     #[arg(long)]
     ordered: bool,
+    /// Deliver higher priorities first, from 0 up to this one (at most 255)
+    #[arg(long, value_name = "N", conflicts_with = "ordered")]
+    priority_max: Option<u8>,
     /// Dead-letter a record that has been ready for this long
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     ttl: Option<Duration>,
@@ -72,6 +75,7 @@ pub(super) async fn run(
     set(&mut new, args.delivery_limit, NewQueue::delivery_limit);
     set(&mut new, args.backoff_min, NewQueue::backoff_min);
     set(&mut new, args.backoff_max, NewQueue::backoff_max);
+    set(&mut new, args.priority_max, NewQueue::priority_max);
     set(&mut new, args.ttl, NewQueue::ttl);
     set(&mut new, args.dead_letter_queue, NewQueue::dead_letter_queue);
     set(&mut new, args.dedup_window, NewQueue::dedup_window);

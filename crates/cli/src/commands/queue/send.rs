@@ -37,6 +37,9 @@ pub(crate) struct SendArgs {
     /// Dead-letter a record that no worker has taken this long after it was due
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     ttl: Option<Duration>,
+    /// Priority of every record, if the queue has priorities [default: 0, the lowest]
+    #[arg(long, value_name = "N")]
+    priority: Option<u8>,
     /// Message id of the one value, by which the queue recognizes a repeated send
     #[arg(long)]
     id: Option<String>,
@@ -60,6 +63,10 @@ pub(super) async fn run(globals: &Globals, client: &Client, args: SendArgs) -> R
                 queue.name()
             ),
         );
+    }
+    if args.priority.is_some() && settings.priority_max == 0 {
+        let text = format!("queue {} has no priorities, so it ignores --priority", queue.name());
+        warn(globals.color(), &text);
     }
     let mut sent = 0;
     if args.values.is_empty() {
@@ -114,6 +121,9 @@ impl SendArgs {
         }
         if let Some(ttl) = self.ttl {
             message = message.ttl(ttl);
+        }
+        if let Some(priority) = self.priority {
+            message = message.priority(priority);
         }
         if let Some(id) = &self.id {
             message = message.id(id);

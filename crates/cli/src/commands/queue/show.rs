@@ -31,6 +31,7 @@ pub(super) struct Definition {
     backoff_min_ms: u128,
     backoff_max_ms: u128,
     ordered: bool,
+    priority_max: u8,
     ttl_ms: Option<u128>,
     dead_letter_queue: Option<String>,
     dedup_window_ms: Option<u128>,
@@ -232,7 +233,7 @@ impl Counts {
 }
 
 impl Definition {
-    pub(super) fn properties(&self) -> [(&'static str, String); 12] {
+    pub(super) fn properties(&self) -> [(&'static str, String); 13] {
         let millis = |ms: Option<u128>| or_dash(ms.map(|ms| format!("{ms} ms")));
         let protected = match &self.unprotected_reason {
             Some(reason) => format!("no, it can lose unfinished records: {reason}"),
@@ -247,6 +248,10 @@ impl Definition {
             ("delivery limit", or_dash(self.delivery_limit)),
             ("backoff", format!("{} to {} ms", self.backoff_min_ms, self.backoff_max_ms)),
             ("ordered", if self.ordered { "yes" } else { "no" }.to_owned()),
+            (
+                "priorities",
+                or_dash((self.priority_max > 0).then(|| format!("0 to {}", self.priority_max))),
+            ),
             ("TTL", millis(self.ttl_ms)),
             ("dead-letter queue", or_dash(self.dead_letter_queue.as_ref())),
             ("deduplication window", millis(self.dedup_window_ms)),
@@ -271,6 +276,7 @@ impl From<QueueSummary> for Definition {
             backoff_min_ms: settings.backoff_min.as_millis(),
             backoff_max_ms: settings.backoff_max.as_millis(),
             ordered: settings.ordered,
+            priority_max: settings.priority_max,
             ttl_ms: settings.ttl.as_ref().map(Duration::as_millis),
             dead_letter_queue: settings.dead_letter_queue,
             dedup_window_ms: settings.dedup_window.as_ref().map(Duration::as_millis),

@@ -13,7 +13,9 @@ use super::saved::{SavedExchange, SavedQueue};
 use super::{Access, NewQueue, QueueHandle};
 use crate::auth::{self, Resource};
 use crate::cluster::rejected;
-use crate::queues::{Binding, Destination, Exchange, Queue, Start, exchange_resource};
+use crate::queues::{
+    Binding, Destination, Exchange, Queue, QueueSettings, Start, exchange_resource,
+};
 use crate::request::{at_most, group_name};
 use crate::security::audit::changes::Change;
 use crate::{Error, Session, invalid};
@@ -58,7 +60,7 @@ pub(crate) async fn import(
     super::declare::check_name("queue", &name)?;
     let saved = SavedQueue::from_json(&request.definition)?;
     let checkpoint = request.checkpoint.unwrap_or_default();
-    check_checkpoint(&checkpoint)?;
+    check_checkpoint(&checkpoint, &saved.settings())?;
     let mut new = NewQueue::new(name, saved.settings());
     new.topic = request.topic;
     new.owned_its_topic = saved.owns_topic;
@@ -81,6 +83,10 @@ pub(crate) async fn import(
         let message = format!("queue {} already exists on another topic", new.name);
         return Err(Error::new(ErrorCode::DuplicateResource, message));
     }
+    if !checkpoint.lanes.is_empty() && !handle.queue().settings.has_same_lanes(&new.settings) {
+        let message = format!("queue {} already exists with other priorities or limits", new.name);
+        return Err(Error::new(ErrorCode::DuplicateResource, message));
+    }
     handle.authorize(Access::Work)?;
     let target = handle.partition(request.partition)?;
     let detail = format!("partition={}", request.partition);
@@ -96,7 +102,21 @@ fn require_level(session: &Session) -> Result<(), Error> {
     machine.require(FeatureLevel::PROTECTION, "QueueBackupService").map_err(rejected)
 }
 
-fn check_checkpoint(checkpoint: &v1::QueueCheckpoint) -> Result<(), Error> {
+fn check_checkpoint(
+    checkpoint: &v1::QueueCheckpoint,
+    settings: &QueueSettings,
+) -> Result<(), Error> {
+    let fits = |lane: &v1::QueueLane| {
+        settings.has_lanes()
+            && lane.priority <= settings.priority_max.into()
+            && (0..=checkpoint.next_offset).contains(&lane.next_offset)
+    };
+    let lanes = &checkpoint.lanes;
+    if !lanes.iter().all(fits) || !lanes.is_sorted_by(|low, high| low.priority < high.priority) {
+        return Err(invalid(
+            "the lanes of a checkpoint must ascend through the queue's priorities, and start at or below next_offset",
+        ));
+    }
     at_most(checkpoint.unfinished.len(), ENTRIES_PER_QUEUE_MAX, "unfinished records")?;
     let offsets = checkpoint.unfinished.iter().map(|record| record.offset);
     let offsets = [-1].into_iter().chain(offsets).chain([checkpoint.next_offset]);

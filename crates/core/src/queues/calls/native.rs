@@ -39,7 +39,7 @@ pub(crate) async fn create(
 ) -> Result<v1::CreateQueueResponse, Error> {
     let name = plain_name("queue", &request.name)?;
     let mut new =
-        NewQueue::new(name, settings_of(&request.name, request.settings.unwrap_or_default()));
+        NewQueue::new(name, settings_of(&request.name, request.settings.unwrap_or_default())?);
     if !request.topic.is_empty() {
         new.topic = request.topic;
     }
@@ -261,7 +261,7 @@ fn start_of(spec: Option<Spec>) -> Result<Start, Error> {
     }
 }
 
-fn settings_of(name: &str, given: v1::QueueSettings) -> QueueSettings {
+fn settings_of(name: &str, given: v1::QueueSettings) -> Result<QueueSettings, Error> {
     let mut settings = QueueSettings::default();
     settings.lease_ms = given.lease_ms.filter(|ms| *ms > 0).unwrap_or(settings.lease_ms);
     settings.delivery_limit =
@@ -271,11 +271,14 @@ fn settings_of(name: &str, given: v1::QueueSettings) -> QueueSettings {
     settings.backoff_max_ms = max.unwrap_or(BACKOFF_MAX_MS_DEFAULT.max(settings.backoff_min_ms));
     (settings.ordered, settings.ttl_ms) = (given.ordered, given.ttl_ms);
     settings.dedup_window_ms = given.dedup_window_ms;
+    settings.priority_max = given.priority_max.try_into().map_err(|_| {
+        invalid(format!("priority_max is {}, but must be from 0 to 255", given.priority_max))
+    })?;
     settings.dead_letter = match given.dead_letter_queue {
         Some(queue) if queue.is_empty() => DeadLetterTarget::Discard,
         queue => DeadLetterTarget::Queue(queue.unwrap_or_else(|| format!("{name}.dlq"))),
     };
-    settings
+    Ok(settings)
 }
 
 fn summary(handle: &QueueHandle) -> v1::QueueSummary {
@@ -303,6 +306,7 @@ fn summary(handle: &QueueHandle) -> v1::QueueSummary {
             ttl_ms: settings.ttl_ms,
             dead_letter_queue: Some(dead_letter_queue),
             dedup_window_ms: settings.dedup_window_ms,
+            priority_max: settings.priority_max.into(),
         }),
     }
 }

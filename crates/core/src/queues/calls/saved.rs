@@ -27,6 +27,10 @@ pub(super) struct SavedQueue {
     dead_letter: Option<SavedTarget>,
     dedup_window_ms: Option<u64>,
     length_max: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    length_bytes_max: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    priority_max: Option<u8>,
     rejects_overflow: bool,
     single_active_consumer: bool,
     auto_delete: bool,
@@ -104,6 +108,8 @@ impl SavedQueue {
             },
             dedup_window_ms: settings.dedup_window_ms,
             length_max: settings.length_max,
+            length_bytes_max: settings.length_bytes_max,
+            priority_max: Some(settings.priority_max).filter(|max| *max > 0),
             rejects_overflow: settings.overflow == Overflow::Reject,
             single_active_consumer: settings.single_active_consumer,
             auto_delete: settings.auto_delete,
@@ -152,6 +158,8 @@ impl SavedQueue {
         };
         settings.dedup_window_ms = self.dedup_window_ms;
         settings.length_max = self.length_max;
+        settings.length_bytes_max = self.length_bytes_max;
+        settings.priority_max = self.priority_max.unwrap_or_default();
         settings.overflow =
             if self.rejects_overflow { Overflow::Reject } else { Overflow::DropHead };
         settings.single_active_consumer = self.single_active_consumer;

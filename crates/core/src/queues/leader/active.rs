@@ -44,6 +44,8 @@ pub(super) struct ActiveQueue {
     pub(super) entries_max: usize,
     /// When to run another round, because this one left work undone.
     pub(super) resume_at: Option<Instant>,
+    /// Since when the lanes have lacked records that are in the log.
+    pub(super) sorting_since: Option<Instant>,
 }
 
 /// What a queue keeps of the record at its cursor.
@@ -88,6 +90,7 @@ impl ActiveQueue {
             dying: Dying::default(),
             entries_max: 0,
             resume_at: None,
+            sorting_since: None,
         }
     }
 
@@ -109,6 +112,11 @@ impl ActiveQueue {
     /// Whether a record above the cursor belongs to the queue, and not to what it has skipped.
     pub(super) fn includes(&self, record: &Stored) -> bool {
         self.backlog.table().history.start.precedes(record.info.offset, record.transaction)
+    }
+
+    /// Whether a record below the cursor is unfinished, but has no entry yet.
+    pub(super) fn is_in_lane(&self, record: &Stored) -> bool {
+        self.backlog.is_in_lane(&record.info) && self.includes(record)
     }
 
     /// Applies an operation to the working copy.
@@ -211,7 +219,8 @@ impl ActiveQueue {
         });
         let waiter = self.waiters.iter().map(Waiter::wake_at).min();
         let consumers = self.consumers.wake_at();
-        [self.resume_at, timer, waiter, consumers, self.dying.wake_at(), self.records.idle_at()]
+        let (dying, sorting) = (self.dying.wake_at(), self.sorting_wait_end());
+        [self.resume_at, timer, waiter, consumers, dying, sorting, self.records.idle_at()]
             .into_iter()
             .flatten()
             .min()

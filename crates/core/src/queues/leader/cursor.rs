@@ -1,21 +1,19 @@
-//! Moves a queue's cursor as far as its workers, its timers and its length limit need.
+//! Moves a queue's cursor as far as its workers and its timers need.
 
 use tidelog_state::queue::RecordInfo;
 use tidelog_types::queue::DropReason;
-use tidelog_types::{Offset, Timestamp, canary};
+use tidelog_types::{Offset, Timestamp};
 use tokio::time::Instant;
 
 use super::Context;
 use super::active::{ActiveQueue, Head};
 use super::records::Next;
 use super::stored::Stored;
-use super::tally::Tally;
 use crate::Error;
-use crate::queues::Overflow;
 
 /// The most records and bytes that one round admits or drops, so that settlements don't wait long.
-const RECORDS_PER_ROUND_MAX: usize = 4_096;
-const BYTES_PER_ROUND_MAX: usize = 4 << 20;
+pub(super) const RECORDS_PER_ROUND_MAX: usize = 4_096;
+pub(super) const BYTES_PER_ROUND_MAX: usize = 4 << 20;
 
 impl ActiveQueue {
     /// Reads the records that may have expired under another TTL or leader, and fires their timers.
@@ -58,6 +56,9 @@ impl ActiveQueue {
     /// Admits as many records as the workers want. A delayed or expired record is admitted even
     /// without a worker, so that its timer runs.
     pub(super) async fn read_ahead(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
+        if self.backlog.queue().settings.has_lanes() {
+            return self.read_lanes(cx, now).await;
+        }
         let (wanted, bytes_wanted) = self.demand();
         let mut bytes = 0;
         for _ in 0..RECORDS_PER_ROUND_MAX {
@@ -82,7 +83,8 @@ impl ActiveQueue {
         Ok(())
     }
 
-    fn admit(&mut self, head: Head, now: Timestamp) {
+    /// Gives the record at the cursor an entry.
+    pub(super) fn admit(&mut self, head: Head, now: Timestamp) {
         self.tally.remove(head.info.offset);
         self.backlog.admit(&head.info, now);
         if head.is_misplaced {
@@ -91,7 +93,7 @@ impl ActiveQueue {
     }
 
     /// Returns the record at the cursor, after moving the cursor past any gap.
-    async fn peek(&mut self, cx: &Context) -> Result<Option<Head>, Error> {
+    pub(super) async fn peek(&mut self, cx: &Context) -> Result<Option<Head>, Error> {
         for _ in 0..RECORDS_PER_ROUND_MAX {
             let cursor = self.backlog.table().cursor;
             self.head.take_if(|head| head.info.offset < cursor);
@@ -129,38 +131,5 @@ impl ActiveQueue {
             self.backlog.count_drops(DropReason::Compacted, self.records.compacted_in(start..end));
         }
         self.backlog.skip_to(end);
-    }
-
-    /// Counts the records of a queue that may be too long, and dead-letters the oldest ready ones if
-    /// it is.
-    pub(super) async fn limit_length(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
-        let settings = &self.backlog.queue().settings;
-        let drops_head = settings.overflow == Overflow::DropHead;
-        let Some(max) = settings.length_max else { return Ok(()) };
-        if self.ready_min() <= max
-            && self.ready_max(cx) >= max
-            && !self.count_unread(cx, now).await?
-        {
-            self.resume_at = Some(Instant::now());
-        }
-        for _ in 0..RECORDS_PER_ROUND_MAX {
-            if canary!(OffsetsCountedAsRecords) {
-                self.tally = Tally::default();
-            }
-            let ready = if canary!(OffsetsCountedAsRecords) {
-                self.ready_max(cx)
-            } else {
-                self.ready_min()
-            };
-            if ready <= max || !drops_head {
-                break;
-            } else if !self.backlog.drop_head(now) {
-                let Some(head) = self.peek(cx).await?.filter(|_| self.has_room()) else { break };
-                self.admit(head, now);
-            }
-            // More records may wait to be counted.
-            self.resume_at = Some(Instant::now());
-        }
-        Ok(())
     }
 }

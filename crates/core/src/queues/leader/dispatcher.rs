@@ -216,6 +216,7 @@ impl Dispatcher {
         let mut changes: Vec<_> = self.removed.drain(..).map(TableChange::Remove).collect();
         for queue in self.queues.values_mut() {
             changes.extend(queue.backlog.take_change());
+            changes.extend(queue.backlog.take_lanes_change());
             if self.may_have_histories {
                 changes.extend(queue.backlog.take_history_change(!self.has_histories));
             }

@@ -227,7 +227,10 @@ impl ActiveQueue {
                 if self.backlog.dying().any(|dying| dying == offset) {
                     self.backlog.finish(offset);
                 }
-                self.backlog.revive(&record.info, cx.core.now());
+                // After a seek, the record can be unfinished already.
+                if !self.is_in_lane(record) {
+                    self.backlog.revive(&record.info, cx.core.now());
+                }
                 self.dying.revived.push(offset);
             }
             revived.push(record.map(|_| offset));

@@ -1,5 +1,6 @@
 //! Runs a queue's round, and hands records to the waiting workers.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,6 +39,10 @@ impl Waiter {
         LeaseId::new(self.request.lease)
     }
 
+    pub(super) const fn end(&self) -> Offset {
+        self.end
+    }
+
     pub(super) fn wake_at(&self) -> Instant {
         self.until.max(Instant::now() + Duration::from_millis(1))
     }
@@ -55,7 +60,8 @@ impl ActiveQueue {
     ) {
         self.consumers.touch();
         let lease = LeaseId::new(request.lease);
-        let offsets: Vec<_> = self.backlog.leased_under(lease).collect();
+        let mut offsets: Vec<_> = self.backlog.leased_under(lease).collect();
+        offsets.sort_by_key(|offset| Reverse(self.backlog.table().entries[offset].priority));
         if request.max_records > 0 && !offsets.is_empty() {
             let body = Body::Ready(self.lease_again(cx, &request, offsets).await);
             let queue = self.backlog.queue().id;
@@ -87,6 +93,9 @@ impl ActiveQueue {
             self.read_ahead(cx, now).await?;
             self.serve_waiters(cx, now, responses).await?;
             self.limit_length(cx, now).await?;
+            if self.has_idle_lane() {
+                self.resume_at = Some(Instant::now());
+            }
             if std::mem::take(&mut self.is_inspected) {
                 self.count_unread(cx, now).await?;
             }
@@ -118,7 +127,7 @@ impl ActiveQueue {
         let takes = |queue: &Self, it: &Waiter| it.request.max_records > 0 && queue.is_eligible(it);
         let takers = self.waiters.iter().filter(|it| takes(self, it)).count();
         let share = self.backlog.leasable().len().div_ceil(takers.max(1));
-        while self.backlog.leasable().len() > 0 {
+        while self.next_leasable().is_some() {
             let Some(index) = self.waiters.iter().position(|it| takes(self, it)) else { break };
             let request = self.waiters[index].request;
             let records = self.lease(cx, &request, share.max(1), now).await?;
@@ -129,8 +138,8 @@ impl ActiveQueue {
                 responses.push(self.response(waiter, body));
             }
         }
-        let leasable = self.backlog.leasable().len() as u64;
-        if leasable > 0 {
+        if self.next_leasable().is_some() {
+            let leasable = self.backlog.leasable().len() as u64;
             let response = DispatchResponse { results: vec![leasable], ..Default::default() };
             self.release_waiters(responses, &response, Self::is_eligible);
         }
@@ -148,7 +157,7 @@ impl ActiveQueue {
         while leased.len() < request.max_records as usize {
             let same_key =
                 last.filter(|_| request.key_runs).and_then(|it| self.backlog.next_of_key(it));
-            let other = self.backlog.leasable().next().filter(|_| leased.len() < share);
+            let other = self.next_leasable().filter(|_| leased.len() < share);
             let Some(offset) = same_key.or(other) else { break };
             let record = match self.records.get(cx, offset).await {
                 Ok(Some(Stored { content: Ok(record), .. })) => record,
@@ -211,7 +220,8 @@ impl ActiveQueue {
     fn end_waits(&mut self, cx: &Context, responses: &mut Vec<Response>) {
         let (now, seen) = (Instant::now(), self.records.seen_end(cx));
         self.release_waiters(responses, &DispatchResponse::default(), |queue, waiter| {
-            let is_certain = queue.resume_at.is_none() && seen >= waiter.end;
+            let is_certain =
+                queue.resume_at.is_none() && queue.sorting_since.is_none() && seen >= waiter.end;
             now >= waiter.until + if is_certain { Duration::ZERO } else { OVERTIME_MAX }
         });
     }

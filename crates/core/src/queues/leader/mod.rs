@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `dispatcher` | the task of one partition, which runs rounds and commits them |
 //! | `active` | one queue in that task, and its operations |
-//! | `cursor` | reads ahead, and applies TTLs and the length limit |
+//! | `cursor` | reads ahead, and applies TTLs |
+//! | `lanes` | does that for a queue with priorities or a byte limit |
+//! | `length` | applies the length limits |
 //! | `leasing` | hands records to the waiting workers |
 //! | `records` | reads the log, and keeps recent records |
 //! | `stored` | decodes a record, and its headers for queues |
@@ -25,7 +27,9 @@ mod dead_letters;
 mod dedup;
 mod dispatcher;
 mod dying;
+mod lanes;
 mod leasing;
+mod length;
 mod position;
 mod progress;
 mod records;

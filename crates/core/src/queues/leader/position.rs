@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use prost::Message;
 use tidelog_proto::v1::offset_spec::Spec;
-use tidelog_proto::v1::{OffsetSpec, QueueCheckpoint, UnfinishedRecord};
+use tidelog_proto::v1::{OffsetSpec, QueueCheckpoint, QueueLane, UnfinishedRecord};
 use tidelog_state::queue::{Backlog, Boundary, ENTRIES_PER_QUEUE_MAX, EntryState, Replay};
 use tidelog_types::transaction::Isolation;
 use tidelog_types::{Offset, Timestamp};
@@ -99,6 +99,11 @@ impl ActiveQueue {
             },
         });
         let mut unfinished = Vec::from_iter(unfinished);
+        let lanes = Vec::from_iter(table.lanes.iter().map(|(priority, lane)| QueueLane {
+            priority: (*priority).into(),
+            next_offset: lane.next.to_wire(),
+            records_max: lane.records_max(),
+        }));
         // Up to the end of the last purge or seek, only the transactions that were open are unfinished.
         let (mut next, skipped_end) = (table.cursor, table.history.start.end);
         while next < skipped_end && unfinished.len() < ENTRIES_PER_QUEUE_MAX {
@@ -116,7 +121,7 @@ impl ActiveQueue {
                 Next::End => break,
             };
         }
-        Ok(QueueCheckpoint { next_offset: next.to_wire(), unfinished })
+        Ok(QueueCheckpoint { next_offset: next.to_wire(), unfinished, lanes })
     }
 
     /// Replaces the progress with a checkpoint from a backup. If a read fails, nothing changes.
@@ -138,9 +143,17 @@ impl ActiveQueue {
                 unfinished.push((info, saved));
             }
         }
+        let mut lanes = Vec::new();
+        for QueueLane { priority, next_offset, records_max } in checkpoint.lanes {
+            let priority = u8::try_from(priority).map_err(|err| invalid(err.to_string()))?;
+            lanes.push((priority, locate(next_offset).await?, records_max));
+        }
         self.backlog.restart(Boundary::new(cursor, []), cx.replay(view.progress.high_watermark));
         for (info, saved) in unfinished {
             self.backlog.restore(&info, saved.deliveries, saved.failures, now);
+        }
+        for (priority, next, records) in lanes {
+            self.backlog.restore_lane(priority, next, records);
         }
         self.forget_unread();
         Ok(())

@@ -68,6 +68,12 @@ impl ActiveQueue {
         QueuePartition {
             ready: self.ready_max(cx),
             ready_min: Some(self.ready_min()),
+            ready_bytes_min: self
+                .backlog
+                .queue()
+                .settings
+                .length_bytes_max
+                .map(|_| self.backlog.ready_bytes_min()),
             leased: counts.leased as u64,
             delayed: counts.waiting as u64 + self.tally.delayed(),
             dying: counts.dying as u64,
@@ -89,13 +95,16 @@ impl ActiveQueue {
 
     /// The records that certainly wait for a worker.
     pub(super) fn ready_min(&self) -> u64 {
-        self.backlog.counts().available as u64 + self.tally.ready
+        let deferred: u64 = self.backlog.table().lanes.values().map(|lane| lane.records).sum();
+        self.backlog.counts().available as u64 + deferred + self.tally.ready
     }
 
     /// Those records, plus the offsets that were not looked at.
     pub(super) fn ready_max(&self, cx: &Context) -> u64 {
         let end = cx.partition.watermarks().progress.high_watermark;
-        self.ready_min() + self.tally.uncounted(self.backlog.table().cursor..end)
+        let table = self.backlog.table();
+        let doubtful: u64 = table.lanes.values().map(|lane| lane.doubtful).sum();
+        self.ready_min() + doubtful + self.tally.uncounted(table.cursor..end)
     }
 
     /// An upper bound on the records between the cursor and `end` that no earlier purge has covered.

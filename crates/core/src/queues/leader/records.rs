@@ -100,10 +100,7 @@ impl Records {
         match self.next(cx, offset).await? {
             Next::Record(record) => Ok(Some(record).filter(|record| record.info.offset == offset)),
             Next::GapUntil(_) => Ok(None),
-            Next::End => {
-                let message = format!("offset {offset} is not on the leader's disk yet");
-                Err(Error::new(ErrorCode::OffsetNotAvailable, message))
-            }
+            Next::End => Err(not_on_disk(offset)),
         }
     }
 
@@ -180,6 +177,12 @@ impl Records {
         };
         partition::decode(&cx.core, batches, move |batches| decoder.decode(batches, range)).await
     }
+}
+
+/// The error for a record below the cursor that a new leader cannot read yet.
+pub(super) fn not_on_disk(offset: Offset) -> Error {
+    let message = format!("offset {offset} is not on the leader's disk yet");
+    Error::new(ErrorCode::OffsetNotAvailable, message)
 }
 
 impl Chunk {

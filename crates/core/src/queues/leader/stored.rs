@@ -127,6 +127,9 @@ impl Decoder {
             None => deliverable(&decoded),
         };
         info.ttl_ms = number_header(&decoded, queue::TTL);
+        let priority = number_header::<u64>(&decoded, queue::PRIORITY).unwrap_or_default();
+        info.priority = priority.try_into().unwrap_or(u8::MAX);
+        info.value_bytes = decoded.value.as_ref().map_or(0, |value| value.len() as u32);
         Stored {
             info,
             transaction: origin.transaction,

@@ -87,6 +87,9 @@ fn check(record: &Record, now: Timestamp) -> Result<(), Error> {
     if is_set(queue::TTL) && number_header::<u64>(record, queue::TTL).is_none() {
         return Err(invalid(format!("header {} must be a number of milliseconds", queue::TTL)));
     }
+    if is_set(queue::PRIORITY) && number_header::<u8>(record, queue::PRIORITY).is_none() {
+        return Err(invalid(format!("header {} must be a number from 0 to 255", queue::PRIORITY)));
+    }
     if header(record, queue::ID).is_some_and(|id| id.len() > limits::RECORD_ID_BYTES_MAX) {
         return Err(invalid(format!(
             "header {} has more than {} bytes",

@@ -165,13 +165,15 @@ impl Publisher {
     /// brokers can pass the check at once, so the limits are approximate.
     async fn within_limits(&mut self, waiting: Vec<Outgoing>) -> Vec<Outgoing> {
         let Queue { name, settings, .. } = &*self.target.queue;
-        let length_max = settings.length_max.filter(|_| settings.overflow == Overflow::Reject);
+        let [length_max, bytes_max] = [settings.length_max, settings.length_bytes_max]
+            .map(|max| max.filter(|_| settings.overflow == Overflow::Reject));
         let is_delayed = |outgoing: &Outgoing| {
             [queue::DELAY, queue::DELIVER_AT]
                 .iter()
                 .any(|name| header(&outgoing.record, name).is_some())
         };
-        if self.is_started && length_max.is_none() && !waiting.iter().any(is_delayed) {
+        if self.is_started && length_max.or(bytes_max).is_none() && !waiting.iter().any(is_delayed)
+        {
             return waiting;
         }
         let mut progress = match self.target.inspect(InspectOperation::default()).await {
@@ -184,19 +186,32 @@ impl Publisher {
         self.is_started = true;
         // `ready` is an estimate that can be too high. Refuse records only by the certain count.
         progress.ready = progress.ready_min.unwrap_or(progress.ready);
+        let mut ready_bytes = progress.ready_bytes_min.unwrap_or_default();
         let (mut accepted, mut refused) = (Vec::new(), 0);
         for outgoing in waiting {
-            let (count, max, what) = match is_delayed(&outgoing) {
-                true => (&mut progress.delayed, limits::DELAYED_RECORDS_MAX, "delayed"),
-                false => (&mut progress.ready, length_max.unwrap_or(u64::MAX), "ready"),
+            let bytes = outgoing.record.value.as_ref().map_or(0, Bytes::len) as u64;
+            let mut needs = match is_delayed(&outgoing) {
+                true => vec![(
+                    &mut progress.delayed,
+                    1,
+                    Some(limits::DELAYED_RECORDS_MAX),
+                    "delayed records",
+                )],
+                false => vec![
+                    (&mut progress.ready, 1, length_max, "ready records"),
+                    (&mut ready_bytes, bytes, bytes_max, "bytes of ready records"),
+                ],
             };
-            *count += 1;
-            if *count <= max {
-                accepted.push(outgoing);
-            } else {
-                let message = format!("queue {name} is at its limit of {max} {what} records");
+            let exceeded = needs.iter().find_map(|(used, added, max, what)| {
+                max.filter(|max| **used + added > *max).map(|max| (max, *what))
+            });
+            if let Some((max, what)) = exceeded {
+                let message = format!("queue {name} is at its limit of {max} {what}");
                 fail([outgoing], &Error::new(ErrorCode::QueueFull, message));
                 refused += 1;
+            } else {
+                needs.iter_mut().for_each(|(used, added, ..)| **used += *added);
+                accepted.push(outgoing);
             }
         }
         if refused > 0 {

@@ -39,6 +39,12 @@ impl QueueChange {
     /// The feature level that the change needs.
     pub(in crate::metadata) fn level(&self) -> FeatureLevel {
         match self {
+            Self::Create(queue, _) if queue.settings.has_lanes() => FeatureLevel::PRIORITIES,
+            Self::Configure(_, settings) | Self::Redirect(_, settings, _)
+                if settings.has_lanes() =>
+            {
+                FeatureLevel::PRIORITIES
+            }
             Self::Create(queue, _) if queue.has_permissions() => FeatureLevel::PROTECTION,
             Self::Redirect(..) => FeatureLevel::PROTECTION,
             _ => FeatureLevel::QUEUES,
@@ -164,6 +170,13 @@ impl QueueTables {
         let queue = self.queues.get_mut(&id).ok_or_else(|| not_found("the queue was deleted"))?;
         if settings.ordered != queue.settings.ordered {
             let message = format!("cannot change whether queue {} is ordered", queue.name);
+            return Err(Rejection::new(ErrorCode::InvalidConfig, message));
+        }
+        if !settings.has_same_lanes(&queue.settings) {
+            let message = format!(
+                "cannot change the priorities of queue {}, or whether it has a byte limit",
+                queue.name
+            );
             return Err(Rejection::new(ErrorCode::InvalidConfig, message));
         }
         let queue = Arc::make_mut(queue);

@@ -24,7 +24,8 @@ struct Cluster(Machine);
 
 impl Cluster {
     fn at(level: FeatureLevel) -> Self {
-        let levels = FeatureLevels { min: FeatureLevel::FIRST, max: FeatureLevel::QUEUES };
+        let levels =
+            FeatureLevels { min: FeatureLevel::FIRST, max: level.max(FeatureLevel::QUEUES) };
         let brokers = vec![BrokerSpec {
             id: BrokerId(1),
             incarnation: Incarnation(1),
@@ -378,4 +379,39 @@ fn auto_delete_exchanges_go_with_their_last_binding() {
     cluster.change(QueueChange::Delete(jobs)).unwrap();
     let bindings = |it| cluster.0.queues().exchange(&name(it)).map(|it| it.bindings.len());
     assert_eq!(["inner", "outer", "unused", "kept"].map(bindings), [None, None, Some(0), Some(0)]);
+}
+
+fn with_priorities() -> Queue {
+    let mut queue = plain("urgent", TOPIC);
+    (queue.settings.priority_max, queue.settings.length_bytes_max) = (9, Some(0x0102));
+    queue
+}
+
+#[test]
+fn priorities_need_their_feature_level_and_snapshot_version() {
+    let create = QueueChange::Create(Box::new(with_priorities()), Some(new_topic("urgent")));
+    let mut old = Cluster::at(FeatureLevel::PROTECTION);
+    old.change(create.clone()).unwrap_err();
+    assert!(old.0.queues().named(&name("urgent")).is_none());
+
+    let mut cluster = Cluster::at(FeatureLevel::PRIORITIES);
+    cluster.change(create).unwrap();
+    let bytes = cluster.0.encode();
+    assert_eq!(bytes[0], 11);
+    check("bytes/metadata_snapshot_v11.hex", &hex(&bytes));
+    survives_corruption(&bytes, Machine::decode);
+}
+
+#[test]
+fn the_size_of_a_byte_limit_can_change_but_not_the_lanes() {
+    let mut cluster = Cluster::at(FeatureLevel::PRIORITIES);
+    let queue = cluster.create(with_priorities(), Some(new_topic("urgent")));
+    let mut configure = |priority_max, length_bytes_max| {
+        let mut settings = queue.settings.clone();
+        (settings.priority_max, settings.length_bytes_max) = (priority_max, length_bytes_max);
+        cluster.change(QueueChange::Configure(queue.id, Box::new(settings)))
+    };
+    assert_eq!(configure(9, Some(5)), Ok(()));
+    assert_eq!(configure(8, Some(5)), Err(ErrorCode::InvalidConfig));
+    assert_eq!(configure(9, None), Err(ErrorCode::InvalidConfig));
 }

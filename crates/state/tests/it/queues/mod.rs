@@ -1,6 +1,7 @@
 //! Queues: the leader's backlog, the tables that a partition replicates, and the definitions in the
 //! metadata.
 
+mod lanes;
 mod metadata;
 mod model;
 mod partition;
@@ -48,7 +49,11 @@ impl Replica {
 
     /// Replicates the backlog's changes, and checks that the replica then has the same table.
     fn commit(&mut self, backlog: &mut Backlog) {
-        let changes = [backlog.take_change(), backlog.take_history_change(false)];
+        let changes = [
+            backlog.take_change(),
+            backlog.take_lanes_change(),
+            backlog.take_history_change(false),
+        ];
         let changes = Vec::from_iter(changes.into_iter().flatten());
         if !changes.is_empty() {
             let revision = self.0.queues().revision();

@@ -1,0 +1,149 @@
+//! Reads ahead for a queue with priorities or a byte limit: sorts new records into lanes, and takes
+//! them out again, highest priority first. `tidelog_state::queue::Lane` explains the lanes.
+
+use std::time::Duration;
+
+use tidelog_types::{Offset, Timestamp};
+use tokio::time::Instant;
+
+use super::Context;
+use super::active::ActiveQueue;
+use super::cursor::{BYTES_PER_ROUND_MAX, RECORDS_PER_ROUND_MAX};
+use super::leasing::Waiter;
+use super::records::{Next, not_on_disk};
+use crate::Error;
+
+/// How long workers wait while the leader sorts new records, one of which could be urgent. After that
+/// they get the best record so far, so that fast producers cannot starve them.
+const SORTING_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// What one round has read for the lanes.
+#[derive(Debug, Default)]
+pub(super) struct Effort {
+    records: usize,
+    bytes: usize,
+    admitted_bytes: usize,
+}
+
+impl Effort {
+    pub(super) const fn is_spent(&self) -> bool {
+        self.records >= RECORDS_PER_ROUND_MAX || self.bytes >= BYTES_PER_ROUND_MAX
+    }
+
+    const fn add(&mut self, bytes: usize) {
+        self.records += 1;
+        self.bytes += bytes;
+    }
+}
+
+impl ActiveQueue {
+    /// Moves the cursor to the end of the log, and admits as many records as the workers want.
+    pub(super) async fn read_lanes(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
+        let is_sorted = self.sort_new_records(cx, now).await?;
+        let wanted_end = self.waiters.iter().map(Waiter::end).max().unwrap_or_default();
+        if is_sorted && self.records.seen_end(cx) >= wanted_end {
+            self.sorting_since = None;
+        } else {
+            self.sorting_since.get_or_insert_with(Instant::now);
+        }
+        self.backlog.doubt_lanes_below(cx.partition.watermarks().progress.compaction.to);
+        self.admit_from_lanes(cx, now).await
+    }
+
+    /// The record to lease next, unless the leader is about to find a more urgent one.
+    pub(super) fn next_leasable(&self) -> Option<Offset> {
+        let offset = self.backlog.leasable().next()?;
+        let table = self.backlog.table();
+        if self.backlog.queue().settings.priority_max == 0 {
+            return Some(offset);
+        }
+        let most_urgent = table.lanes.last_key_value().map(|(priority, _)| *priority);
+        // A full table must drain before a lane can move.
+        let is_outranked = most_urgent > Some(table.entries[&offset].priority) && self.has_room();
+        (!is_outranked && self.sorting_wait_end().is_none()).then_some(offset)
+    }
+
+    /// Until when the workers wait for the leader to sort new records, if they do.
+    pub(super) fn sorting_wait_end(&self) -> Option<Instant> {
+        let end = self.sorting_since.map(|since| since + SORTING_WAIT_MAX);
+        end.filter(|end| *end > Instant::now())
+    }
+
+    /// Whether a lane lacks an available record. Each needs one, so that its TTL runs.
+    pub(super) fn has_idle_lane(&self) -> bool {
+        let is_idle = |priority: &u8| self.backlog.available_with(*priority..=*priority) == 0;
+        self.has_room() && self.backlog.table().lanes.keys().any(is_idle)
+    }
+
+    /// Reads the record at a lane's position, and admits it if it belongs to the lane.
+    pub(super) async fn advance_lane(
+        &mut self,
+        cx: &Context,
+        priority: u8,
+        effort: &mut Effort,
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        let Some(&lane) = self.backlog.table().lanes.get(&priority) else { return Ok(()) };
+        let end = match self.records.next(cx, lane.next).await? {
+            Next::Record(record) => {
+                effort.add(record.bytes());
+                let info = self.enqueued(cx, &record);
+                if self.backlog.priority_of(&info) == priority && self.is_in_lane(&record) {
+                    effort.admitted_bytes += record.bytes();
+                    self.backlog.admit_from_lane(&info, now);
+                }
+                info.offset.next()
+            }
+            Next::GapUntil(end) => {
+                effort.add(0);
+                end
+            }
+            Next::End => return Err(not_on_disk(lane.next)),
+        };
+        let is_compacted = cx.partition.watermarks().progress.compaction.to > Offset::ZERO;
+        self.backlog.skip_lane_to(priority, end, is_compacted);
+        Ok(())
+    }
+
+    /// Returns whether the cursor is as far as it can go.
+    async fn sort_new_records(&mut self, cx: &Context, now: Timestamp) -> Result<bool, Error> {
+        let mut effort = Effort::default();
+        while let Some(head) = self.peek(cx).await? {
+            if head.info.due.is_none() {
+                self.tally.remove(head.info.offset);
+                self.backlog.defer(&head.info);
+            } else if self.has_room() {
+                self.admit(head, now);
+            } else {
+                return Ok(true);
+            }
+            effort.add(head.bytes);
+            if effort.is_spent() {
+                self.resume_at = Some(Instant::now());
+                break;
+            }
+        }
+        Ok(self.resume_at.is_none())
+    }
+
+    async fn admit_from_lanes(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
+        let (wanted, bytes_wanted) = self.demand();
+        let mut effort = Effort::default();
+        let priorities = Vec::from_iter(self.backlog.table().lanes.keys().rev().copied());
+        for priority in priorities {
+            while self.has_room() && self.backlog.table().lanes.contains_key(&priority) {
+                let is_wanted = self.backlog.available_with(priority..=u8::MAX) < wanted
+                    && effort.admitted_bytes < bytes_wanted;
+                if !is_wanted && self.backlog.available_with(priority..=priority) > 0 {
+                    break;
+                } else if effort.is_spent() {
+                    self.resume_at = Some(Instant::now());
+                    return Ok(());
+                }
+                self.advance_lane(cx, priority, &mut effort, now).await?;
+                self.backlog.fire_timers(now);
+            }
+        }
+        Ok(())
+    }
+}

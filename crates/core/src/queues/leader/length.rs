@@ -1,0 +1,70 @@
+//! Keeps a queue within its limits on ready records and their bytes.
+
+use tidelog_types::{Timestamp, canary};
+use tokio::time::Instant;
+
+use super::Context;
+use super::active::ActiveQueue;
+use super::cursor::RECORDS_PER_ROUND_MAX;
+use super::lanes::Effort;
+use super::tally::Tally;
+use crate::Error;
+use crate::queues::Overflow;
+
+impl ActiveQueue {
+    /// Counts the records of a queue that may be too long. If it is, dead-letters the oldest ready
+    /// records of the lowest priority.
+    pub(super) async fn limit_length(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
+        let settings = &self.backlog.queue().settings;
+        let drops_head = settings.overflow == Overflow::DropHead;
+        if let Some(max) = settings.length_max
+            && self.ready_min() <= max
+            && self.ready_max(cx) >= max
+            && !self.count_unread(cx, now).await?
+        {
+            self.resume_at = Some(Instant::now());
+        }
+        let mut effort = Effort::default();
+        for _ in 0..RECORDS_PER_ROUND_MAX {
+            if !self.is_too_long(cx) || !drops_head || effort.is_spent() {
+                break;
+            } else if !self.backlog.drop_head(now) && !self.admit_next(cx, &mut effort, now).await?
+            {
+                break;
+            }
+            // More records may wait to be counted.
+            self.resume_at = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    fn is_too_long(&mut self, cx: &Context) -> bool {
+        let settings = &self.backlog.queue().settings;
+        let bytes_max = settings.length_bytes_max;
+        let has_too_many = settings.length_max.is_some_and(|max| {
+            if canary!(OffsetsCountedAsRecords) {
+                self.tally = Tally::default();
+                return self.ready_max(cx) > max;
+            }
+            self.ready_min() > max
+        });
+        has_too_many || bytes_max.is_some_and(|max| self.backlog.ready_bytes_min() > max)
+    }
+
+    /// Reads on toward the next record to evict. Returns whether that was possible.
+    async fn admit_next(
+        &mut self,
+        cx: &Context,
+        effort: &mut Effort,
+        now: Timestamp,
+    ) -> Result<bool, Error> {
+        if !self.has_room() {
+            return Ok(false);
+        } else if let Some(lowest) = self.backlog.table().lanes.keys().next().copied() {
+            return self.advance_lane(cx, lowest, effort, now).await.map(|()| true);
+        }
+        let Some(head) = self.peek(cx).await? else { return Ok(false) };
+        self.admit(head, now);
+        Ok(true)
+    }
+}
