@@ -1,4 +1,4 @@
-//! A small certificate authority, for clusters that have no other. All keys are ECDSA P-256.
+//! A small certificate authority, for clusters that have no other. All keys are ECDSA.
 
 use std::fmt;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use rcgen::{
 };
 use rustls::pki_types::ServerName;
 
-use crate::pem::{Seen, read_key};
+use crate::pem::Seen;
 use crate::{BrokerName, Error, KeyFiles, Problem};
 
 /// The owner of a certificate, which decides what the certificate may be used for.
@@ -91,13 +91,12 @@ impl Authority {
     /// # Errors
     /// If a file is unusable, the key does not match, or the CA is not valid now.
     pub fn load(files: &KeyFiles) -> Result<Self, Error> {
-        let identity = files.read(&mut Seen::new())?;
+        let (identity, key) = files.read_with_key(&mut Seen::new())?;
         let unusable = |err: rcgen::Error| Problem::Malformed(format!("unusable as a CA: {err}"));
-        let key = KeyPair::try_from(&read_key(&files.key)?);
-        let key = key.map_err(|err| unusable(err).in_file(&files.key))?;
+        let key = KeyPair::try_from(&key).map_err(|err| unusable(err).in_file(&files.key))?;
         let issuer = Issuer::from_ca_cert_der(&identity.key.cert[0], key);
         let issuer = issuer.map_err(|err| unusable(err).in_file(&files.cert))?;
-        Ok(Self { issuer, not_after: identity.certificate.not_after })
+        Ok(Self { issuer, not_after: identity.chain.not_after() })
     }
 
     /// Issues a certificate with a new key. It expires no later than the CA.

@@ -13,7 +13,10 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig,
+    SignatureScheme,
+};
 use tidelog_types::BrokerId;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -23,9 +26,13 @@ use crate::pem::{Seen, read_roots};
 use crate::reload::Reloading;
 use crate::server::{client_verifier, server_config};
 use crate::{
-    ALPN_GRPC, BrokerName, Certificate, ClientStream, Error, KeyFiles, Problem, ServerStream,
-    provider,
+    ALPN_GRPC, BrokerName, Certificate, Chain, ClientStream, Error, KeyFiles, Problem,
+    ServerStream, provider,
 };
+
+/// Completes the sentence "The certificate …".
+const SELF_SIGNED: &str = "is self-signed: append it to the CA file of every broker, or create \
+                           certificates that share a CA with `tidelog security init`";
 
 /// Accepts and opens connections between the brokers of one cluster.
 #[derive(Debug)]
@@ -33,7 +40,7 @@ pub struct BrokerTls(Reloading<Loaded>);
 
 struct Loaded {
     name: BrokerName,
-    certificate: Certificate,
+    chain: Chain,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
 }
@@ -75,7 +82,13 @@ impl BrokerTls {
     /// The certificate that new connections get.
     #[must_use]
     pub fn certificate(&self) -> Certificate {
-        self.0.current().certificate.clone()
+        self.0.current().chain.leaf().clone()
+    }
+
+    /// That certificate with its CAs, from its own file and from the file of the brokers' CAs.
+    #[must_use]
+    pub fn chain(&self) -> Chain {
+        self.0.current().chain.clone()
     }
 
     /// Runs the handshake with a broker that has connected. Returns its verified certificate, which
@@ -113,7 +126,7 @@ impl Loaded {
     fn read(files: &KeyFiles, ca: &Path, seen: &mut Seen) -> Result<Self, Error> {
         let unsuitable = |problem: String| Problem::Unsuitable(problem).in_file(&files.cert);
         let (identity, roots) = (files.read(seen)?, read_roots(ca, seen)?);
-        let name = identity.certificate.broker.clone().ok_or_else(|| {
+        let name = identity.chain.leaf().broker.clone().ok_or_else(|| {
             let needed = "it needs one subject alternative name URI:tidelog://CLUSTER/broker/ID";
             unsuitable(format!("the certificate names no broker: {needed}"))
         })?;
@@ -129,6 +142,11 @@ impl Loaded {
         as_server.and(of_clients.verify_client_cert(leaf, rest, UnixTime::now())).map_err(
             |err| {
                 let defect = match &err {
+                    rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)
+                        if identity.chain.leaf().is_self_signed() =>
+                    {
+                        SELF_SIGNED.to_owned()
+                    }
                     rustls::Error::InvalidCertificate(err) => defect(err),
                     other => format!("is invalid: {other}"),
                 };
@@ -141,7 +159,7 @@ impl Loaded {
             name,
             server: server_config(&identity, of_clients, Some(ALPN_GRPC)),
             client: client_config(client, Some(&identity)),
-            certificate: identity.certificate,
+            chain: identity.chain.extended(seen),
         })
     }
 

@@ -10,10 +10,18 @@ use rustls::server::ParsedCertificate;
 use tidelog_types::BrokerId;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use x509_parser::prelude::{ASN1Time, GeneralName};
+use x509_parser::prelude::{ASN1Time, GeneralName, ParsedExtension, X509Certificate, X509Version};
 
+use crate::advice::{self, Content};
 use crate::pem::{Seen, read_certificates};
 use crate::{Error, Problem, subject};
+
+/// A certificate is due for renewal in this last part of its lifetime. Tools that renew certificates
+/// act earlier: cert-manager, for example, when a third is left.
+const RENEWAL_DIVISOR: u32 = 5;
+
+/// The longest time for which a certificate is due for renewal before it expires.
+const RENEWAL_PERIOD_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// A parsed certificate.
 #[derive(Clone, Debug)]
@@ -33,7 +41,19 @@ pub struct Certificate {
     pub hosts: Vec<String>,
     /// The broker that the certificate names, if it names exactly one.
     pub broker: Option<BrokerName>,
+    pub(crate) is_version_1: bool,
+    is_ca: bool,
+    owner: Party,
+    issuer: Party,
     der: CertificateDer<'static>,
+}
+
+/// The subject or the issuer of a certificate.
+#[derive(Clone, Debug)]
+struct Party {
+    /// The distinguished name, in DER.
+    name: Vec<u8>,
+    key_id: Option<Vec<u8>>,
 }
 
 impl Certificate {
@@ -42,7 +62,7 @@ impl Certificate {
     /// # Errors
     /// If the file cannot be read or has no certificate.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let chain = read_certificates(path, &mut Seen::new())?;
+        let chain = read_certificates(path, Content::Identity, &mut Seen::new())?;
         Self::parse(&chain[0]).map_err(|problem| problem.in_file(path))
     }
 
@@ -57,6 +77,7 @@ impl Certificate {
             GeneralName::URI(uri) => BrokerName::parse(uri),
             _ => None,
         });
+        let (owner, issuer) = parties(&parsed);
         Ok(Self {
             subject: parsed.subject().to_string(),
             distinguished_name: subject::distinguished_name(parsed.subject()),
@@ -65,6 +86,10 @@ impl Certificate {
             not_after: system_time(parsed.validity().not_after),
             hosts: names.iter().filter_map(host).collect(),
             broker: brokers.next().filter(|_| brokers.next().is_none()),
+            is_version_1: parsed.version() == X509Version::V1,
+            is_ca: parsed.is_ca(),
+            owner,
+            issuer,
             der: der.clone().into_owned(),
         })
     }
@@ -78,6 +103,33 @@ impl Certificate {
             return false;
         };
         rustls::client::verify_server_name(&parsed, &name).is_ok()
+    }
+
+    /// When the certificate is due for renewal: with a fifth of its lifetime left, but at most 30
+    /// days.
+    #[must_use]
+    pub fn renew_by(&self) -> SystemTime {
+        let lifetime = self.not_after.duration_since(self.not_before).unwrap_or_default();
+        self.not_after - (lifetime / RENEWAL_DIVISOR).min(RENEWAL_PERIOD_MAX)
+    }
+
+    /// Whether the certificate names itself as its issuer.
+    #[must_use]
+    pub fn is_self_signed(&self) -> bool {
+        self.is_issued_by(self)
+    }
+
+    /// Why Tidelog's own clients reject this certificate from a server even if they trust it, and
+    /// how to fix that. The text completes the sentence "The certificate …".
+    #[must_use]
+    pub fn defect_as_server(&self) -> Option<&'static str> {
+        self.is_ca.then_some(advice::MARKED_AS_CA)
+    }
+
+    /// Compares the names, and the key identifiers if both certificates have them.
+    pub(crate) fn is_issued_by(&self, ca: &Self) -> bool {
+        let key_ids = self.issuer.key_id.as_ref().zip(ca.owner.key_id.as_ref());
+        self.issuer.name == ca.owner.name && key_ids.is_none_or(|(named, actual)| named == actual)
     }
 
     pub(crate) fn check_valid_now(&self) -> Result<(), Problem> {
@@ -141,6 +193,22 @@ pub fn format_time(time: SystemTime) -> String {
     let time =
         i64::try_from(seconds).ok().and_then(|it| OffsetDateTime::from_unix_timestamp(it).ok());
     time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_else(|| format!("@{seconds}"))
+}
+
+/// Returns the subject and the issuer.
+fn parties(certificate: &X509Certificate<'_>) -> (Party, Party) {
+    let mut owner = Party { name: certificate.subject().as_raw().to_vec(), key_id: None };
+    let mut issuer = Party { name: certificate.issuer().as_raw().to_vec(), key_id: None };
+    for extension in certificate.extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => owner.key_id = Some(id.0.to_vec()),
+            ParsedExtension::AuthorityKeyIdentifier(authority) => {
+                issuer.key_id = authority.key_identifier.as_ref().map(|id| id.0.to_vec());
+            }
+            _ => {}
+        }
+    }
+    (owner, issuer)
 }
 
 fn system_time(time: ASN1Time) -> SystemTime {

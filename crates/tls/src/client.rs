@@ -12,7 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::pem::{Identity, Seen, read_roots};
+use crate::identity::Identity;
+use crate::pem::{Seen, read_roots};
 use crate::reload::Reloading;
 use crate::{
     ALPN_GRPC, ClientStream, Error, KeyFiles, Problem, RELOAD_INTERVAL, handshake, provider,

@@ -36,6 +36,15 @@ pub enum Problem {
     /// The certificate is not valid yet.
     #[error("the certificate is not valid until {}: check this machine's clock", format_time(*.0))]
     NotYetValid(SystemTime),
+    /// The intermediate CA that signed the certificate is not valid now.
+    #[error("intermediate CA {subject}: {problem}")]
+    #[non_exhaustive]
+    Intermediate {
+        /// The CA's distinguished name.
+        subject: String,
+        /// What is wrong with the CA's certificate.
+        problem: Box<Problem>,
+    },
     /// The certificate is valid, but not for this purpose.
     #[error("{0}")]
     Unsuitable(String),

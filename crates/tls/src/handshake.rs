@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::{Certificate, format_time};
+use crate::{Certificate, advice, format_time};
 
 /// The first byte that a TLS client sends. No gRPC or HTTP client starts with it, and as the start
 /// of a Kafka request it would announce more than 350 MiB.
@@ -90,7 +90,7 @@ pub(crate) fn defect(err: &CertificateError) -> String {
         |time: &UnixTime| format_time(SystemTime::UNIX_EPOCH + Duration::from_secs(time.as_secs()));
     match err {
         CertificateError::ExpiredContext { not_after, .. } => {
-            format!("expired at {}", at(not_after))
+            format!("expired at {}, or a CA in its chain did", at(not_after))
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
             format!("is not valid until {}: check the clocks", at(not_before))
@@ -110,6 +110,12 @@ pub(crate) fn defect(err: &CertificateError) -> String {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "was not signed by a trusted CA".to_owned()
         }
+        // rustls has no variants for these errors of its verifier, and does not export their type.
+        CertificateError::Other(cause) => match cause.to_string().as_str() {
+            "UnsupportedCertVersion" => advice::version_1(None),
+            "CaUsedAsEndEntity" => advice::MARKED_AS_CA.to_owned(),
+            cause => format!("is invalid: {cause}"),
+        },
         other => format!("is invalid: {other}"),
     }
 }

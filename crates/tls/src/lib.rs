@@ -16,13 +16,18 @@
 //! Sessions are never resumed. Every connection is therefore checked against the current CAs and
 //! the current time.
 
+mod advice;
 #[cfg(feature = "authority")]
 mod authority;
+mod bare_key;
 mod broker;
 mod certificate;
+mod chain;
 mod client;
+mod der;
 mod error;
 mod handshake;
+mod identity;
 mod pem;
 mod reload;
 mod server;
@@ -37,10 +42,11 @@ use rustls::crypto::CryptoProvider;
 pub use authority::{Authority, IssueError, Issued, Subject};
 pub use broker::BrokerTls;
 pub use certificate::{BrokerName, Certificate, format_time};
+pub use chain::Chain;
 pub use client::ClientTls;
 pub use error::{Error, Problem};
 pub use handshake::{ClientStream, HANDSHAKE_BYTE, ServerStream};
-pub use pem::KeyFiles;
+pub use identity::KeyFiles;
 pub use server::{ClientCheck, ServerTls};
 
 /// How often brokers and clients read their certificate files again.

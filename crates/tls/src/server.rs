@@ -9,9 +9,10 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::pem::{Identity, Seen, read_roots};
+use crate::identity::Identity;
+use crate::pem::{Seen, read_roots};
 use crate::reload::Reloading;
-use crate::{Certificate, Error, KeyFiles, Problem, ServerStream, handshake, provider};
+use crate::{Certificate, Chain, Error, KeyFiles, Problem, ServerStream, handshake, provider};
 
 /// Whether a listener asks for client certificates, and the file of the CAs that must sign them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +28,7 @@ pub enum ClientCheck {
 
 /// Accepts TLS connections from clients.
 #[derive(Debug)]
-pub struct ServerTls(Reloading<(Certificate, Arc<ServerConfig>)>);
+pub struct ServerTls(Reloading<(Chain, Arc<ServerConfig>)>);
 
 impl ServerTls {
     /// Reads the listener's files. `alpn` is the protocol to negotiate, if the listener has one.
@@ -47,7 +48,7 @@ impl ServerTls {
                 ClientCheck::Required(ca) => client_verifier(read_roots(ca, seen)?, ca, false)?,
             };
             let config = server_config(&identity, verifier, alpn);
-            Ok((identity.certificate, config))
+            Ok((identity.chain.extended(seen), config))
         };
         Reloading::new(load).map(Self)
     }
@@ -63,6 +64,12 @@ impl ServerTls {
     /// The certificate that new connections get.
     #[must_use]
     pub fn certificate(&self) -> Certificate {
+        self.0.current().0.leaf().clone()
+    }
+
+    /// That certificate with its CAs, from its own file and from the file of the clients' CAs.
+    #[must_use]
+    pub fn chain(&self) -> Chain {
         self.0.current().0.clone()
     }
 

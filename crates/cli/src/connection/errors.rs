@@ -55,7 +55,9 @@ fn connect_hint(failure: ConnectFailure) -> Option<&'static str> {
         ConnectFailure::ClientCertificateRejected => {
             "pass a certificate of this cluster with --tls-cert and --tls-key"
         }
-        ConnectFailure::UntrustedCa => "pass the cluster's CA with --tls-ca FILE",
+        ConnectFailure::UntrustedCa => {
+            "pass the cluster's CA with --tls-ca FILE, or the broker's certificate if it is self-signed"
+        }
         ConnectFailure::WrongHost => {
             "pass -b with a host that the certificate names, or reissue it"
         }

@@ -4,5 +4,6 @@
 
 mod brokers;
 mod ca;
+mod chains;
 mod clients;
 mod files;
