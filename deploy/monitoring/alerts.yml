@@ -221,11 +221,17 @@ groups:
   - name: tidelog-tls
     rules:
       - alert: TidelogCertificateExpiring
-        # Keeps firing after the certificate has expired.
-        expr: tidelog_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        # The broker derives the renewal time from the lifetime of each certificate in the chain. For
+        # an older broker that lacks this metric, the rule takes 14 days before the expiry. It keeps
+        # firing after the certificate has expired.
+        expr: |
+          (
+            tidelog_tls_certificate_renewal_timestamp_seconds
+            or tidelog_tls_certificate_expiry_timestamp_seconds - 14 * 24 * 3600
+          ) < time()
         labels: {severity: ticket}
         annotations:
-          summary: "The certificate of the {{ $labels.listener }} listener of broker {{ $labels.instance }} expires within 14 days or has expired"
+          summary: "A certificate in the chain of the {{ $labels.listener }} listener of broker {{ $labels.instance }} expires soon or has expired"
           act: 'See docs/runbook.md, "A certificate is expiring or unusable".'
       - alert: TidelogCertificateReloadFailing
         # A reload can fail briefly if the certificate and its key are replaced one after the other.

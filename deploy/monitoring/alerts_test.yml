@@ -290,8 +290,8 @@ tests:
               summary: "Broker a:8071 keeps closing Kafka connections after bad requests"
               act: 'Its log names the client and the reason. See docs/runbook.md, "A Kafka client cannot connect".'
 
-  # The clock starts at 0. One certificate expires after 14 days and 10 minutes, and is renewed after
-  # 20 minutes. Another one expires after 90 days.
+  # The clock starts at 0, and the broker reports no renewal time. One certificate expires after 14
+  # days and 10 minutes, and is renewed after 20 minutes. Another one expires after 90 days.
   - interval: 1m
     input_series:
       - series: 'tidelog_tls_certificate_expiry_timestamp_seconds{job="tidelog",instance="a:8071",listener="kafka"}'
@@ -307,11 +307,29 @@ tests:
         exp_alerts: &expiring
           - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071", listener: kafka}
             exp_annotations:
-              summary: "The certificate of the kafka listener of broker a:8071 expires within 14 days or has expired"
+              summary: "A certificate in the chain of the kafka listener of broker a:8071 expires soon or has expired"
               act: 'See docs/runbook.md, "A certificate is expiring or unusable".'
       - eval_time: 21m
         alertname: TidelogCertificateExpiring
         exp_alerts: []
+
+  # A certificate that lasts 50 minutes is due after 40.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_tls_certificate_expiry_timestamp_seconds{job="tidelog",instance="a:8071",listener="kafka"}'
+        values: "3000x60"
+      - series: 'tidelog_tls_certificate_renewal_timestamp_seconds{job="tidelog",instance="a:8071",listener="kafka"}'
+        values: "2400x60"
+    alert_rule_test:
+      - eval_time: 39m
+        alertname: TidelogCertificateExpiring
+        exp_alerts: []
+      - eval_time: 41m
+        alertname: TidelogCertificateExpiring
+        exp_alerts: *expiring
+      - eval_time: 59m
+        alertname: TidelogCertificateExpiring
+        exp_alerts: *expiring
 
   # A certificate expires after a minute and is not renewed.
   - interval: 1m

@@ -161,8 +161,12 @@ def test_metrics_report_the_certificates(cluster: TlsTidelog) -> None:
         found = re.findall(rf'^tidelog_tls_{name}{{listener="(\w+)"}} (\S+)', metrics, re.MULTILINE)
         return {listener: float(value) for listener, value in found}
 
-    expiry = cluster.certificates.server.certificate.not_valid_after_utc.timestamp()
-    assert values("certificate_expiry_timestamp_seconds")["kafka"] == expiry
+    ca = cluster.certificates.intermediate.certificate
+    start, expiry = ca.not_valid_before_utc.timestamp(), ca.not_valid_after_utc.timestamp()
+    for listener in ("kafka", "internal"):
+        assert values("certificate_expiry_timestamp_seconds")[listener] == expiry
+        due = values("certificate_renewal_timestamp_seconds")[listener]
+        assert due == expiry - (expiry - start) / 5
     assert values("reload_failed") == dict.fromkeys(cluster.listeners, 0)
 
 

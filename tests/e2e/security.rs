@@ -137,6 +137,11 @@ fn doctor_and_check_find_unusable_certificates() {
         finds(words);
     }
     renew("1 --days 29");
+    assert_eq!(check().succeeded().stderr, "", "a new certificate is not due, however short");
+    let hosts = ["127.0.0.1".to_owned()];
+    let old = ca.issue(Subject::Server(&hosts), now - 5 * hour..now + hour).unwrap();
+    fs::write(pki("broker-1/server.pem"), old.cert).unwrap();
+    fs::write(pki("broker-1/server.key"), old.key).unwrap();
     assert!(check().succeeded().stderr.contains("expires soon"));
 
     renew("2@127.0.0.1");

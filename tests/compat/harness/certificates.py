@@ -37,10 +37,11 @@ class Certificates:
         ca = x509.BasicConstraints(ca=True, path_length=None)
         client = x509.ExtendedKeyUsage([CLIENT_AUTH])
         self.root = self._issue("root", None, ca)
-        self._intermediate = self._issue("intermediate", self.root, ca)
+        # It expires before the certificates that it signs.
+        self.intermediate = self._issue("intermediate", self.root, ca, days_left=23)
         self.server = self._issue(
             "server",
-            self._intermediate,
+            self.intermediate,
             x509.ExtendedKeyUsage([SERVER_AUTH]),
             x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))]),
             # The listeners read PKCS #1, and the connections between brokers PKCS #8.
@@ -56,7 +57,7 @@ class Certificates:
         name = x509.UniformResourceIdentifier(f"tidelog://compat/broker/{broker}")
         return self._issue(
             f"broker{broker}",
-            self._intermediate,
+            self.intermediate,
             x509.ExtendedKeyUsage([SERVER_AUTH, CLIENT_AUTH]),
             x509.SubjectAlternativeName([name]),
         )

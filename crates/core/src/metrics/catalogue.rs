@@ -85,7 +85,8 @@ families! {
         KAFKA_REJECTED: Counter "tidelog_kafka_rejected_requests_total" [], "Kafka requests that were malformed, truncated, too large or unsupported. Each closed its connection.";
     }
     "TLS" {
-        TLS_EXPIRY: Gauge "tidelog_tls_certificate_expiry_timestamp_seconds" ["listener"], "When the listener's certificate expires, in seconds since 1970. Listeners whose tls.mode is off have no TLS metrics.";
+        TLS_EXPIRY: Gauge "tidelog_tls_certificate_expiry_timestamp_seconds" ["listener"], "When the listener's certificate or a CA in its chain expires, whichever is first, in seconds since 1970. Listeners whose tls.mode is off have no TLS metrics.";
+        TLS_RENEWAL: Gauge "tidelog_tls_certificate_renewal_timestamp_seconds" ["listener"], "When the first certificate of the listener's chain is due for renewal, in seconds since 1970. A certificate is due with a fifth of its lifetime left, but at most 30 days.";
         TLS_RELOAD_FAILED: Gauge "tidelog_tls_reload_failed" ["listener"], "1 while the listener's certificate files are unusable. The listener keeps its previous certificates, but the broker could not restart.";
         TLS_REJECTED: Counter "tidelog_tls_rejected_connections_total" ["listener"], "Connections whose TLS handshake failed, or that used plaintext although tls.mode is require.";
         TLS_PLAINTEXT: Gauge "tidelog_tls_plaintext_connections" ["listener"], "Open plaintext connections, which would be rejected if tls.mode were require.";

@@ -34,7 +34,7 @@ impl Session {
             _ => config.client_auth,
         };
         let expires =
-            listener.and_then(|it| it.certificate().not_after.duration_since(UNIX_EPOCH).ok());
+            listener.and_then(|it| it.chain().not_after().duration_since(UNIX_EPOCH).ok());
         ListenerTls {
             listener: name.as_str().to_owned(),
             mode: config.mode.word().to_owned(),

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::BoxFuture;
 use tidelog_raft::BoxedIo;
 use tidelog_tls::{
-    ALPN_GRPC, BrokerTls, Certificate, ClientCheck, HANDSHAKE_BYTE, KeyFiles, ServerTls,
+    ALPN_GRPC, BrokerTls, Certificate, Chain, ClientCheck, HANDSHAKE_BYTE, KeyFiles, ServerTls,
     format_time,
 };
 use tidelog_types::sync::MutexExt;
@@ -85,6 +85,15 @@ impl TlsListener {
         match &self.acceptor {
             Acceptor::Clients(tls) => tls.certificate(),
             Acceptor::Brokers(tls) => tls.certificate(),
+        }
+    }
+
+    /// That certificate with the CAs above it, as far as the listener's files have them.
+    #[must_use]
+    pub fn chain(&self) -> Chain {
+        match &self.acceptor {
+            Acceptor::Clients(tls) => tls.chain(),
+            Acceptor::Brokers(tls) => tls.chain(),
         }
     }
 
@@ -186,7 +195,7 @@ impl TlsListener {
         let listener = self.name.as_str();
         match reloaded {
             Ok(true) => {
-                let expires = format_time(self.certificate().not_after);
+                let expires = format_time(self.chain().not_after());
                 info!(listener, expires, "reloaded the TLS certificates");
             }
             Err(err) if before != problem => {

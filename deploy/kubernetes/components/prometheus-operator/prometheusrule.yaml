@@ -124,7 +124,27 @@ spec:
           labels: {severity: page}
           annotations:
             summary: "Unfinished records of a queue were deleted on {{ $labels.instance }}"
-            act: "Find the queue with tidelog queue list, then raise its topic's retention or add workers."
+            act: "Find the queue with tidelog queue list, then set queue.protection=true on its topic or add workers."
+        - alert: TidelogQueueRecordsSetAside
+          expr: sum by (job, queue_namespace, queue) (tidelog_queue_set_aside_records) > 0
+          for: 1m
+          labels: {severity: ticket}
+          annotations:
+            summary: "Queue {{ $labels.queue }} has set aside {{ $value }} records"
+            act: "Run tidelog queue describe {{ $labels.queue }} for their offsets and the reason."
+        - alert: TidelogQueueRecordsDropped
+          # Purges, seeks, duplicates and refusals are left out, because a client knows of them.
+          expr: sum by (job, instance, reason) (increase(tidelog_queue_dropped_records_total{reason=~"rejected|delivery_limit|expired|maxlen|unroutable"}[15m])) > 0
+          labels: {severity: ticket}
+          annotations:
+            summary: "A queue on {{ $labels.instance }} has dropped records without a dead letter: {{ $labels.reason }}"
+            act: "Run tidelog cluster health for the queue's name. Add workers, raise its limit, or give it a dead-letter queue."
+        - alert: TidelogQueueKeysMisplaced
+          expr: sum by (job, queue_namespace, queue) (delta(tidelog_queue_misplaced_records[15m])) > 0
+          labels: {severity: ticket}
+          annotations:
+            summary: "The ordered queue {{ $labels.queue }} gets keys in the wrong partition"
+            act: "Give all its producers the murmur2 partitioner, then set key.hash=murmur2 on its topic."
 
     - name: tidelog-disks
       rules:
@@ -205,11 +225,17 @@ spec:
     - name: tidelog-tls
       rules:
         - alert: TidelogCertificateExpiring
-          # Keeps firing after the certificate has expired.
-          expr: tidelog_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+          # The broker derives the renewal time from the lifetime of each certificate in the chain. For
+          # an older broker that lacks this metric, the rule takes 14 days before the expiry. It keeps
+          # firing after the certificate has expired.
+          expr: |
+            (
+              tidelog_tls_certificate_renewal_timestamp_seconds
+              or tidelog_tls_certificate_expiry_timestamp_seconds - 14 * 24 * 3600
+            ) < time()
           labels: {severity: ticket}
           annotations:
-            summary: "The certificate of the {{ $labels.listener }} listener of broker {{ $labels.instance }} expires within 14 days or has expired"
+            summary: "A certificate in the chain of the {{ $labels.listener }} listener of broker {{ $labels.instance }} expires soon or has expired"
             act: 'See docs/runbook.md, "A certificate is expiring or unusable".'
         - alert: TidelogCertificateReloadFailing
           # A reload can fail briefly if the certificate and its key are replaced one after the other.
