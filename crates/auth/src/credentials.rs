@@ -5,7 +5,8 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::Rejected;
+use crate::token::ApiToken;
+use crate::{Rejected, jwt};
 
 /// A secret that a client has sent in full, and that is not verified yet.
 #[derive(Clone, PartialEq, Eq)]
@@ -15,6 +16,15 @@ pub struct Credentials {
 }
 
 impl Credentials {
+    /// Removes the white space and the byte order mark that a token picks up in a file. Clients
+    /// often send a file's whole content. A password stays as it is.
+    fn new(user: Option<&str>, secret: &str) -> Self {
+        let trimmed = secret.trim_start_matches('\u{feff}').trim();
+        let is_token = ApiToken::parse(trimmed).is_some() || jwt::is_jwt(trimmed);
+        let secret = if is_token { trimmed } else { secret };
+        Self { user: user.map(str::to_owned), secret: secret.to_owned() }
+    }
+
     /// The user name, unless the secret was sent as a bearer token.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
@@ -35,7 +45,7 @@ impl Credentials {
         let text = std::str::from_utf8(value).unwrap_or_default();
         match text.trim().split_once(' ') {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
-                Ok(Self { user: None, secret: token.trim_start().to_owned() })
+                Ok(Self::new(None, token.trim_start()))
             }
             Some((scheme, encoded)) if scheme.eq_ignore_ascii_case("basic") => {
                 let decoded = STANDARD.decode(encoded.trim_start()).unwrap_or_default();
@@ -43,7 +53,7 @@ impl Credentials {
                 let (user, secret) = pair.ok_or_else(|| {
                     Rejected::new("Basic credentials must be USER:PASSWORD in base64")
                 })?;
-                Ok(Self { user: Some(user.to_owned()), secret: secret.to_owned() })
+                Ok(Self::new(Some(user), secret))
             }
             _ => Err(Rejected::new("the authorization header must start with Bearer or Basic")),
         }
@@ -57,7 +67,7 @@ impl Credentials {
         let text = std::str::from_utf8(message).unwrap_or_default();
         match text.splitn(4, '\0').collect::<Vec<_>>()[..] {
             [acts_as, user, secret] if acts_as.is_empty() || acts_as == user => {
-                Ok(Self { user: Some(user.to_owned()), secret: secret.to_owned() })
+                Ok(Self::new(Some(user), secret))
             }
             [_, _, _] => Err(Rejected::new("the authorization id must equal the user name")),
             _ => Err(Rejected::new("the SASL PLAIN message is malformed")),
@@ -103,6 +113,23 @@ mod tests {
         assert_eq!(parts(Credentials::from_header(b"Bearer  t0k")), bearer);
         let message = b"n,a=x,\x01host=h\x01auth=Bearer t0k\x01\x01";
         assert_eq!(parts(Credentials::from_oauthbearer(message)), bearer);
+    }
+
+    #[test]
+    fn a_token_loses_the_line_break_of_its_file_but_a_password_does_not() {
+        let secrets = |sent: &str| {
+            let basic = format!("Basic {}", STANDARD.encode(format!("u:{sent}")));
+            let plain = Credentials::from_plain(format!("\0u\0{sent}").as_bytes());
+            [Credentials::from_header(basic.as_bytes()), plain].map(|parsed| parts(parsed).1)
+        };
+        for token in [ApiToken::generate(|| 7).expose_secret(), "eyJh.eyJi.c2ln"] {
+            for sent in [format!("{token}\n"), format!("\u{feff}{token} \r\n\r\n")] {
+                assert_eq!(secrets(&sent), [token; 2]);
+                let message = format!("n,,\x01auth=Bearer {sent}\x01\x01");
+                assert_eq!(parts(Credentials::from_oauthbearer(message.as_bytes())).1, token);
+            }
+        }
+        assert_eq!(secrets(" tl_password\n"), [" tl_password\n"; 2]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 """Every client logs in with every mechanism that it supports, and reports wrong credentials."""
 
+import hashlib
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
@@ -15,6 +16,7 @@ from harness.processes import TIMEOUT_S, Command, Process, run, wait_until
 from harness.rdkafka import Rdkafka, poll, to_record, unique
 from harness.records import numbered
 from harness.secured import HTTP_METHODS, METHODS, SCRAM, SecuredTidelog
+from harness.single import SingleBroker
 from kafka import KafkaConsumer, KafkaProducer
 
 pytestmark = pytest.mark.tidelog_only
@@ -192,3 +194,26 @@ def test_java_produces_and_consumes(
 @pytest.mark.parametrize("method", SECRET_METHODS)
 def test_java_reports_a_wrong_secret(java: Java, wrong: Login) -> None:
     run(java("cannotLogIn", wrong, "unused", "unused"))
+
+
+@pytest.mark.parametrize("method", ["PLAIN token", "PLAIN jwt"])
+def test_a_token_may_end_in_a_line_feed(
+    cluster: SecuredTidelog, rdkafka_as: RdkafkaAs, method: str
+) -> None:
+    login = cluster.new_login(method)
+    login = replace(login, secret=f"{login.secret}\n")
+    with cluster.grpc(login) as client:
+        assert client.security("WhoAmI").principal == login.principal
+    assert rdkafka_as(login).topics() == {}
+
+
+def test_the_admin_tokens_hash_may_include_the_line_feed_of_its_file(
+    pytestconfig: pytest.Config, tmp_path: Path
+) -> None:
+    token, file = f"tl_{'1' * 16}_{'2' * 64}", tmp_path / "token"
+    file.write_text(f"{token}\n")
+    digest = hashlib.sha256(file.read_bytes()).hexdigest()
+    settings = f'[security]\nauthorization = "enforce"\nadmin_token_sha256 = ["{digest}"]'
+    broker = SingleBroker(tmp_path, pytestconfig.getoption("binary"), settings)
+    with broker.start() as process:
+        process.wait_until(lambda: "User:admin" in broker.whoami(token=token).stdout, "the login")

@@ -188,7 +188,10 @@ impl Authenticator {
         let token = ApiToken::parse(text)
             .ok_or_else(|| Failure::rejected("the API token is malformed or incomplete"))?;
         let hash = token.hash();
-        if self.core.config.security.admin_token_sha256.contains(&hash) {
+        // `sha256sum FILE` also hashes the line feed at the end of the file.
+        let of_file = TokenHash::of(&format!("{text}\n"));
+        let admins = &self.core.config.security.admin_token_sha256;
+        if admins.contains(&hash) || admins.contains(&of_file) {
             return Ok(Login::new(ADMIN_USER, Proof::AdminToken));
         }
         let tables = self.core.security_tables()?;
