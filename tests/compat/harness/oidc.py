@@ -19,6 +19,7 @@ from .rdkafka import unique
 ALGORITHMS = ("RS256", "PS256", "ES256", "EdDSA")
 AUDIENCE = "tidelog"
 CLIENT_SECRET = "client-secret"
+DISCOVERY_PATH = "/.well-known/openid-configuration"
 
 
 @dataclass(frozen=True)
@@ -44,7 +45,11 @@ class SigningKey:
 
 
 class Provider:
-    """Serves its key set at `/jwks` and the client credentials grant at `/token`, over HTTPS."""
+    """Serves its key set at `/jwks` and the client credentials grant at `/token`, over HTTPS.
+
+    Like the API server of Kubernetes, it serves its discovery document and its keys only to a
+    client that accepts their media types.
+    """
 
     def __init__(self, identity: Identity) -> None:
         self.keys = {algorithm: SigningKey.generate(algorithm) for algorithm in ALGORITHMS}
@@ -64,6 +69,9 @@ class Provider:
             self._server.socket, server_side=True, do_handshake_on_connect=False
         )
         self.url = f"https://127.0.0.1:{self._server.server_port}"
+        self.discovery = {"issuer": self.url, "jwks_uri": f"{self.url}/jwks"}
+        # The bearer token that a client needs for the discovery document and the keys.
+        self.required_token: str | None = None
 
     def __enter__(self) -> Self:
         threading.Thread(target=self._server.serve_forever, args=[0.05], daemon=True).start()
@@ -99,10 +107,18 @@ class _Handler(BaseHTTPRequestHandler):
         super().__init__(*args)
 
     def do_GET(self) -> None:
-        if self.path != "/jwks":
+        media_types = {DISCOVERY_PATH: "application/json", "/jwks": "application/jwk-set+json"}
+        media_type, token = media_types.get(self.path), self._provider.required_token
+        if token and self.headers["authorization"] != f"Bearer {token}":
+            self.send_error(403)
+        elif not media_type:
             self.send_error(404)
+        elif media_type not in self.headers.get("accept", media_type):
+            self.send_error(406)
+        elif self.path == DISCOVERY_PATH:
+            self._send_json(self._provider.discovery)
         elif keys := self._provider.key_set():
-            self._send_json(keys)
+            self._send_json(keys, media_type)
         else:
             self.send_error(503)
 
@@ -120,10 +136,10 @@ class _Handler(BaseHTTPRequestHandler):
     def log_message(self, *_: object) -> None:
         pass
 
-    def _send_json(self, document: object) -> None:
+    def _send_json(self, document: object, media_type: str = "application/json") -> None:
         body = json.dumps(document).encode()
         self.send_response(200)
-        self.send_header("content-type", "application/json")
+        self.send_header("content-type", media_type)
         self.send_header("content-length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

@@ -3,6 +3,7 @@
 //! A token needs an asymmetric signature by a configured key, the configured issuer and audience,
 //! and an expiry. Keys and key addresses in the token's header are ignored.
 
+pub mod discovery;
 mod keys;
 
 use base64::Engine;

@@ -224,9 +224,11 @@ keys! {
     "security.oidc.audience": Option<String> = security.oidc.audience;
     "A value that the `aud` claim must contain. Choose one that only Tidelog uses, or tokens for other services work here too."
     "security.oidc.jwks": Option<String> = security.oidc.jwks;
-    "The `https` address or the path of the provider's public keys, a JSON Web Key Set. An address is read every 5 minutes, and at most once a minute for a token with an unknown key. A file is read every 10 s."
+    "The `https` address or the path of the provider's public keys, a JSON Web Key Set. By default, the broker takes the address from the issuer's discovery document. The address of such a document works here too. An address is read every 5 minutes, and at most once a minute for a token with an unknown key. A file is read every 10 s."
     "security.oidc.jwks_ca": Option<PathBuf> = security.oidc.jwks_ca;
-    "A PEM file with the CAs that sign the certificate of `security.oidc.jwks`. By default, the broker trusts the operating system's CAs."
+    "A PEM file with the CAs that sign the provider's certificate. By default, the broker trusts the operating system's CAs."
+    "security.oidc.jwks_token_file": Option<PathBuf> = security.oidc.jwks_token_file;
+    "A file with a bearer token that the broker sends when it downloads the discovery document and the keys, as the API server of Kubernetes requires. The file is read for each download."
     "security.oidc.user_claim": String = security.oidc.user_claim;
     "The claim that names the user. The principal is `User:oidc:` followed by its value. Don't choose a claim that users can edit."
     "security.oidc.groups_claim": Option<String> = security.oidc.groups_claim;

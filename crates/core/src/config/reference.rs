@@ -93,6 +93,7 @@ mod tests {
             *text = Some("t".to_owned());
         }
         oidc.jwks_ca = Some("f".into());
+        oidc.jwks_token_file = Some("f".into());
         config.journal.partitions_min = 1;
         config.transactions.timeout_max = crate::config::Span::ms(1_000);
         let mut fields = Vec::new();

@@ -60,10 +60,13 @@ pub struct OidcConfig {
     pub issuer: Option<String>,
     /// The required `aud` claim.
     pub audience: Option<String>,
-    /// The HTTPS address or the path of the provider's public keys.
+    /// The HTTPS address or the path of the provider's public keys. Defaults to the address in the
+    /// issuer's discovery document.
     pub jwks: Option<String>,
     /// The CAs that sign the provider's certificate. Defaults to the operating system's.
     pub jwks_ca: Option<PathBuf>,
+    /// A file with the bearer token that the provider requires for its keys.
+    pub jwks_token_file: Option<PathBuf>,
     /// The claim that names the user.
     pub user_claim: String,
     /// The claim that lists the user's groups.
@@ -74,9 +77,16 @@ pub struct OidcConfig {
 
 impl Default for OidcConfig {
     fn default() -> Self {
-        let (issuer, audience, jwks, jwks_ca, groups_claim) = Default::default();
-        let user_claim = "sub".to_owned();
-        Self { issuer, audience, jwks, jwks_ca, user_claim, groups_claim, require_at_jwt: false }
+        Self {
+            issuer: None,
+            audience: None,
+            jwks: None,
+            jwks_ca: None,
+            jwks_token_file: None,
+            user_claim: "sub".to_owned(),
+            groups_claim: None,
+            require_at_jwt: false,
+        }
     }
 }
 
@@ -114,16 +124,23 @@ impl OidcConfig {
         if self.is_unset() {
             return None;
         }
-        let required =
-            [("issuer", &self.issuer), ("audience", &self.audience), ("jwks", &self.jwks)];
-        if let Some((key, _)) = required.iter().find(|(_, value)| value.is_none()) {
-            return Some(format!(
-                "security.oidc.{key} is missing: OIDC needs issuer, audience and jwks"
-            ));
+        let missing = |key: &str, why: &str| Some(format!("security.oidc.{key} is missing: {why}"));
+        match (&self.issuer, &self.audience, &self.jwks) {
+            (None, _, _) => missing("issuer", "OIDC needs issuer and audience"),
+            (_, None, _) => missing("audience", "OIDC needs issuer and audience"),
+            (Some(issuer), _, None) if !issuer.starts_with("https://") => {
+                missing("jwks", "the keys can be discovered only if the issuer is an https address")
+            }
+            (_, _, None) => None,
+            (_, _, Some(jwks)) if jwks.starts_with("https://") => None,
+            (_, _, Some(jwks)) if jwks.contains("://") => {
+                Some("security.oidc.jwks must be an https address or a path".to_owned())
+            }
+            (_, _, Some(_)) => self.jwks_token_file.as_ref().map(|_| {
+                "security.oidc.jwks_token_file has no effect: security.oidc.jwks is a path"
+                    .to_owned()
+            }),
         }
-        let (scheme, _) = self.jwks.as_ref()?.split_once("://")?;
-        (scheme != "https")
-            .then(|| "security.oidc.jwks must be an https address or a path".to_owned())
     }
 }
 
@@ -274,6 +291,7 @@ mod tests {
             ("SECURITY_ADMIN_TOKEN_SHA256=tl_hunter2".to_owned(), "not the token"),
             (oidc.to_owned(), "security.oidc.jwks is missing"),
             (format!("{oidc} SECURITY_OIDC_JWKS=http://h/keys"), "must be an https address"),
+            (format!("{oidc} SECURITY_OIDC_JWKS=k SECURITY_OIDC_JWKS_TOKEN_FILE=t"), "no effect"),
         ] {
             let problem = load(&keys).unwrap_err().problem;
             assert!(problem.contains(expected) && !problem.contains("hunter2"), "{problem}");

@@ -1,10 +1,11 @@
 //! Accepts the access tokens of an OIDC provider, and keeps its public keys up to date.
 //!
-//! The keys come only from the configured file or address. If they cannot be read again, the known
-//! keys stay in use, so an outage of the provider doesn't lock out clients that have a token. A set
-//! that can be read replaces them, even if it is empty.
+//! The configuration decides where the keys come from, and a token never does. If they cannot be
+//! read again, the known keys stay in use, so an outage of the provider doesn't lock out clients
+//! that have a token. A set that can be read replaces them, even if it is empty.
 
 mod download;
+mod source;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,10 +17,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
+use self::source::Source;
 use super::authenticator::Failure;
 use super::login::{Login, Proof};
 use crate::Core;
-use crate::config::{OidcConfig, read_text};
+use crate::config::OidcConfig;
 use crate::limits::LOGIN_WAIT_MAX;
 
 /// How often the keys are downloaded, which bounds how long a withdrawn key is accepted.
@@ -93,18 +95,12 @@ impl Oidc {
     /// Refreshes the keys for as long as the broker runs. Never completes.
     pub(crate) async fn keep_refreshing(&self, core: &Core) {
         let config = &core.config.security.oidc;
-        while let Some(source) = &config.jwks {
-            let is_remote = source.starts_with("https://");
-            let json = match is_remote {
-                true => download::get(core, source, config.jwks_ca.clone()).await,
-                false => read_file(core, source.clone()).await,
-            };
-            let parse =
-                |json: Vec<u8>| KeySet::parse_published(&json).map_err(|err| err.to_string());
-            let loaded = json.and_then(parse);
+        while let Some(source) = Source::of(config) {
+            let loaded = source.load(core).await;
             let has_keys = loaded.as_ref().is_ok_and(|keys| keys.check().is_ok());
-            let interval = if is_remote && has_keys { DOWNLOAD_INTERVAL } else { RETRY_INTERVAL };
-            self.keys.send_modify(|keys| keys.update(source, loaded));
+            let interval =
+                if source.is_remote() && has_keys { DOWNLOAD_INTERVAL } else { RETRY_INTERVAL };
+            self.keys.send_modify(|keys| keys.update(source.location(), loaded));
             let _ = timeout(interval, self.refresh_now.notified()).await;
         }
         std::future::pending().await
@@ -138,11 +134,6 @@ impl Keys {
             }
         }
     }
-}
-
-async fn read_file(core: &Core, path: String) -> Result<Vec<u8>, String> {
-    let text = core.env.blocking(move || read_text(path.as_ref())).await.and_then(|read| read);
-    text.map(String::into_bytes).map_err(|err| err.to_string())
 }
 
 fn login(config: &OidcConfig, claims: &Claims) -> Result<Login, Failure> {
