@@ -94,6 +94,7 @@ mod tests {
         }
         oidc.jwks_ca = Some("f".into());
         oidc.jwks_token_file = Some("f".into());
+        config.amqp_consumer_timeout = Some(crate::config::Span::ms(1_000));
         config.journal.partitions_min = 1;
         config.transactions.timeout_max = crate::config::Span::ms(1_000);
         let mut fields = Vec::new();

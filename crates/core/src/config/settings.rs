@@ -31,8 +31,10 @@ pub struct Settings {
     pub journal: JournalConfig,
     /// The keys in `transactions`.
     pub transactions: TransactionsConfig,
-    /// The keys in `listener.amqp`.
+    /// The keys in `listener.amqp`, except for its consumer timeout.
     pub amqp: OptionalListener,
+    /// `listener.amqp.consumer_timeout`.
+    pub amqp_consumer_timeout: Option<Span>,
     /// The keys in `listener.sqs`.
     pub sqs: OptionalListener,
     /// The keys in `listener.console`, except for its host.
@@ -151,6 +153,10 @@ impl Settings {
             let has_host = name == Endpoint::Console && self.console.bind.is_some();
             if let Some(host) = self.console_host.as_deref().filter(|_| has_host) {
                 text += &format!("host = {}\n", toml::Value::from(host));
+            }
+            let has_timeout = name == Endpoint::Amqp && self.amqp.bind.is_some();
+            if let Some(timeout) = self.amqp_consumer_timeout.filter(|_| has_timeout) {
+                text += &format!("consumer_timeout = \"{timeout}\"\n");
             }
         }
         for (name, tls) in self.all_tls() {
