@@ -54,7 +54,7 @@ impl Envelope {
         if envelope.fallbacks[1].is_none() {
             envelope.fallbacks[1] = trace_id.map(str::to_owned);
         }
-        if envelope.get("datacontenttype").is_some_and(|it| it.starts_with(STRUCTURED)) {
+        if envelope.get("datacontenttype").is_some_and(is_structured) {
             envelope.unwrap_json(value.map_or(&[], |value| value));
         }
         envelope
@@ -99,11 +99,21 @@ impl Envelope {
         members.retain(|_, raw| raw.get() != "null");
         let (data, base64) = (members.remove("data"), members.remove("data_base64"));
         self.attributes = members.into_iter().map(|(name, raw)| (name, text(raw))).collect();
-        let is_json = self.get("datacontenttype").is_none_or(|it| it.contains("json"));
-        let data = data.map(|raw| if is_json { raw.get().to_owned() } else { text(raw) });
+        let has_json = self.get("datacontenttype").is_none_or(is_json);
+        let data = data.map(|raw| if has_json { raw.get().to_owned() } else { text(raw) });
         let binary = base64.and_then(|raw| BASE64_STANDARD.decode(text(raw)).ok());
         self.data = binary.or(data.map(String::into_bytes)).map(Bytes::from);
     }
+}
+
+/// Media types match in any case (RFC 2045, section 5.1).
+fn is_structured(media_type: &str) -> bool {
+    let start = media_type.trim_start().get(..STRUCTURED.len());
+    start.is_some_and(|start| start.eq_ignore_ascii_case(STRUCTURED))
+}
+
+fn is_json(media_type: &str) -> bool {
+    media_type.to_ascii_lowercase().contains("json")
 }
 
 #[cfg(test)]
@@ -135,6 +145,14 @@ mod tests {
         assert_eq!(data(r#"{"data":"hi"}"#), "\"hi\"");
         assert_eq!(data(r#"{"data_base64":"aGk="}"#), "hi");
         assert_eq!(data("not JSON"), "not JSON");
+    }
+
+    #[test]
+    fn media_types_match_in_any_case() {
+        let json = r#"{"id":"7","datacontenttype":"Application/JSON","data":"hi"}"#;
+        let event = read(&[(CONTENT_TYPE, "Application/CloudEvents+JSON; Charset=utf-8")], json);
+        assert_eq!(event.id(), Some("7"));
+        assert_eq!(event.data.unwrap(), "\"hi\"");
     }
 
     #[test]
