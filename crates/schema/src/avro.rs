@@ -1,15 +1,16 @@
 //! Apache Avro: schemas, schema resolution and the binary encoding.
-//!
-//! Logical types are read as their underlying types, and do not affect compatibility.
 
 mod compare;
+mod defaults;
+mod logical;
 mod parse;
 mod read;
 
 use std::collections::{HashMap, HashSet};
 
 pub(crate) use compare::compare;
-pub(crate) use parse::parse;
+use logical::Logical;
+pub(crate) use parse::{Parsed, parse};
 pub(crate) use read::read;
 
 use crate::error::quote;
@@ -21,6 +22,8 @@ type TypeId = usize;
 pub(crate) struct Model {
     types: Vec<Type>,
     root: TypeId,
+    /// A primitive with a logical type has its own entry in `types`.
+    logical: HashMap<TypeId, Logical>,
     /// The number of fields in all records.
     field_count: usize,
 }

@@ -5,7 +5,7 @@
 //! `allOf` of them, and a list of types becomes an `anyOf`. Confluent's compatibility rules are
 //! defined on this form.
 //!
-//! `format` is only an annotation. `$dynamicRef` and `$recursiveRef` resolve like `$ref`.
+//! `format` is only an annotation.
 
 mod compare;
 mod compare_arrays;
@@ -13,6 +13,7 @@ mod compare_combinations;
 mod compare_objects;
 mod compile;
 mod compile_types;
+mod dynamic;
 mod pattern;
 mod resources;
 mod validate;
@@ -22,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) use compare::compare;
-pub(crate) use compile::parse;
+pub(crate) use compile::{Parsed, parse};
 use pattern::Pattern;
 pub(crate) use validate::validate;
 
@@ -40,8 +41,8 @@ pub(crate) struct Model {
     root: NodeId,
     /// The nodes that have a `default`.
     defaults: BTreeSet<NodeId>,
-    /// An upper bound on the size of the compiled regular expressions.
-    pub(crate) pattern_bytes: usize,
+    /// An upper bound on the size of the compiled regular expressions and dynamic references.
+    pub(crate) expanded_bytes: usize,
 }
 
 #[derive(Debug)]

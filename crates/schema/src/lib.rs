@@ -13,11 +13,17 @@
 //!
 //! # Libraries
 //!
-//! `protox-parse` and `prost-reflect` compile .proto source, and `regex-lite` matches patterns in
-//! linear time. Avro and JSON Schema are our own code, because the budgets must be counted inside
-//! the walk, and because `apache-avro` and `jsonschema` would bring large dependency trees into
-//! every build. The JSON parser is ours because schemas nest deeper than the 128 levels of
-//! `serde_json`, and because it borrows a record's strings instead of copying them.
+//! `protox-parse` and `prost-reflect` compile .proto source. `regex-syntax` has Unicode's tables,
+//! and `regex-lite` matches the patterns that are not ECMA-262. Avro, JSON Schema and its patterns
+//! are our own code, because the budgets must be counted inside the walk, and because `apache-avro`
+//! and `jsonschema` would bring large dependency trees into every build. The JSON parser is ours
+//! because schemas nest deeper than the 128 levels of `serde_json`, and because it borrows a
+//! record's strings instead of copying them.
+//!
+//! # Stored schemas
+//!
+//! A registered schema must parse for as long as records name it. So [`Schema::parse`] never becomes
+//! stricter, and new restrictions go into [`Schema::check_new`].
 
 mod avro;
 mod comparison;

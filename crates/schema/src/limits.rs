@@ -24,6 +24,24 @@ pub(crate) const DEPENDENCY_BYTES_MAX: usize = 8 << 20;
 /// The total size of a schema's compiled regular expressions, in bytes.
 pub(crate) const PATTERN_BYTES_MAX: usize = 16 << 20;
 
+/// How many instructions a pattern may compile to. `.{1,n}` takes `2n`.
+pub(crate) const PATTERN_INSTRUCTIONS_MAX: usize = 1 << 18;
+
+/// How deeply the groups of a pattern may nest.
+pub(crate) const PATTERN_DEPTH_MAX: usize = 32;
+
+/// The total size of the subschemas that are copied to resolve dynamic references, in bytes.
+pub(crate) const DYNAMIC_BYTES_MAX: usize = 4 << 20;
+
+/// How many steps the check of an Avro schema's default values may take.
+pub(crate) const DEFAULT_STEPS_MAX: usize = 2_000_000;
+
+/// The largest Avro decimal that is shown as digits, in bytes. The conversion takes quadratic time.
+pub(crate) const DECIMAL_BYTES_MAX: usize = 512;
+
+/// The largest scale of an Avro decimal that is shown as digits.
+pub(crate) const DECIMAL_SCALE_MAX: u64 = 1_000;
+
 /// How many steps a compatibility check may take in each direction.
 pub(crate) const COMPARISON_STEPS_MAX: usize = 2_000_000;
 

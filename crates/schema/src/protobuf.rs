@@ -9,6 +9,7 @@ mod compare;
 mod compile;
 mod decode;
 mod descriptor;
+mod indexes;
 mod model;
 mod options;
 mod print;

@@ -23,13 +23,15 @@ impl Dependency {
     }
 }
 
-/// A valid schema, compiled together with its dependencies.
+/// A schema, compiled together with its dependencies.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Schema {
     text: String,
     normalized: String,
     model: Model,
+    /// Why the schema may not be registered anew.
+    flaw: Option<InvalidSchema>,
 }
 
 #[derive(Debug)]
@@ -51,28 +53,35 @@ impl Schema {
         check_sizes(text, dependencies)?;
         match format {
             SchemaFormat::Avro => {
-                let (model, normalized) = avro::parse(text, dependencies)?;
-                Ok(Self { text: json::compact(text), normalized, model: Model::Avro(model) })
+                let avro::Parsed { model, normalized, flaw } = avro::parse(text, dependencies)?;
+                Ok(Self { text: json::compact(text), normalized, model: Model::Avro(model), flaw })
             }
             SchemaFormat::Json => {
-                let (model, normalized) = json_schema::parse(text, dependencies)?;
-                Ok(Self { text: json::compact(text), normalized, model: Model::Json(model) })
+                let json_schema::Parsed { model, normalized, flaw } =
+                    json_schema::parse(text, dependencies)?;
+                Ok(Self { text: json::compact(text), normalized, model: Model::Json(model), flaw })
             }
             SchemaFormat::Protobuf => {
                 let protobuf::Parsed { model, text, normalized } =
                     protobuf::parse(text, dependencies)?;
-                Ok(Self { text, normalized, model: Model::Protobuf(model) })
+                Ok(Self { text, normalized, model: Model::Protobuf(model), flaw: None })
             }
             _ => Err(InvalidSchema::new(format!("schema type {format} is not supported"))),
         }
     }
 
-    /// The most memory that the schema's compiled regular expressions take. Unlike its other parts,
-    /// they can be far larger than its text.
+    /// Checks what only a new registration must satisfy, such as valid Avro defaults. A schema that
+    /// fails can still validate and decode records, so it may stay registered or be imported.
+    pub fn check_new(&self) -> Result<(), InvalidSchema> {
+        self.flaw.clone().map_or(Ok(()), Err)
+    }
+
+    /// The most memory that the schema's compiled regular expressions and dynamic references take.
+    /// Unlike its other parts, they can be far larger than its text.
     #[must_use]
     pub const fn pattern_bytes(&self) -> usize {
         match &self.model {
-            Model::Json(model) => model.pattern_bytes,
+            Model::Json(model) => model.expanded_bytes,
             Model::Avro(_) | Model::Protobuf(_) => 0,
         }
     }
@@ -144,8 +153,9 @@ impl Schema {
         }
     }
 
-    /// Returns a valid payload as compact JSON for people. Avro unions are unwrapped, bytes are
-    /// base64, and Protobuf follows the proto3 JSON mapping with the original field names.
+    /// Returns a valid payload as compact JSON for people. Avro unions are unwrapped, logical types
+    /// are strings, bytes are base64, and Protobuf follows the proto3 JSON mapping with the
+    /// original field names.
     pub fn decode(&self, payload: &[u8]) -> Result<String, InvalidPayload> {
         self.validate(payload)?;
         let mut text = String::new();

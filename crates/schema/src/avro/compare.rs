@@ -1,6 +1,10 @@
 //! The rules in the section "Schema Resolution" of the Avro specification.
+//!
+//! Confluent's registry ignores logical types. We refuse to replace one with another, because a
+//! reader would silently take milliseconds for microseconds, or 1.25 for 12.5. Adding or removing
+//! one changes no value.
 
-use super::{Enum, Model, Record, Type, TypeId};
+use super::{Enum, Logical, Model, Record, Type, TypeId};
 use crate::comparison::Comparison;
 use crate::error::quote;
 
@@ -28,6 +32,14 @@ impl<'a> Rules<'a> {
         let (reader, writer) = (&self.reader.types[reader_id], &self.writer.types[writer_id]);
         if reader.keyword() == writer.keyword() && !is_counterpart(reader, writer) {
             mismatch(check, "NAME_MISMATCH", reader, writer, "keep the name, or add an alias");
+        }
+        if let Some((ours, theirs)) = self.logical_conflict(reader_id, writer_id) {
+            return check.fail("LOGICAL_TYPE_MISMATCH", |r, w| {
+                format!(
+                    "{ours} in {r} cannot read {theirs} from {w}; keep the logical type, or add a \
+                     field"
+                )
+            });
         }
         match (reader, writer) {
             (_, Type::Union(branches)) if check.spend(branches.len()) => {
@@ -61,6 +73,13 @@ impl<'a> Rules<'a> {
             return;
         }
         let writer = &self.writer.types[writer_id];
+        // A reader takes the branch of the writer's own type, even if another one would fit.
+        let own = branches.iter().find(|&&id| is_counterpart(&self.reader.types[id], writer));
+        if let Some(&own) = own.filter(|_| writer.name().is_none())
+            && self.logical_conflict(own, writer_id).is_some()
+        {
+            return self.types(check, own, writer_id);
+        }
         let mut counterpart = None;
         for &branch in branches {
             let reader = &self.reader.types[branch];
@@ -81,6 +100,12 @@ impl<'a> Rules<'a> {
         check.fail("MISSING_UNION_BRANCH", |r, w| {
             format!("no union branch in {r} can read {} from {w}; {advice}", writer.describe())
         });
+    }
+
+    fn logical_conflict(self, reader: TypeId, writer: TypeId) -> Option<(Logical, Logical)> {
+        let ours = *self.reader.logical.get(&reader)?;
+        let theirs = *self.writer.logical.get(&writer)?;
+        (!ours.reads(theirs)).then_some((ours, theirs))
     }
 
     fn record(self, check: &mut Comparison<'a>, reader: &'a Record, writer: &Record) {

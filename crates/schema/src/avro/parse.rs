@@ -1,12 +1,12 @@
 //! Parses an Avro schema, and normalizes its JSON in place.
 //!
 //! Normalization writes full names and shortens `{"type":"int"}` to `"int"`. Unlike Avro's Parsing
-//! Canonical Form, it keeps every attribute. Like Confluent's registry, the parser does not check
-//! a default value against its field's type.
+//! Canonical Form, it keeps every attribute.
 
 use std::collections::{HashMap, HashSet};
 
-use super::{Enum, Field, Model, Name, PRIMITIVES, Record, Type, TypeId};
+use super::defaults::{self, FieldDefault};
+use super::{Enum, Field, Logical, Model, Name, PRIMITIVES, Record, Type, TypeId};
 use crate::error::quote;
 use crate::json::{self, Json, Number};
 use crate::limits::{DEPTH_MAX, NAME_BYTES_MAX};
@@ -14,21 +14,32 @@ use crate::{Dependency, InvalidSchema};
 
 type Result<T> = std::result::Result<T, InvalidSchema>;
 
-/// Returns the model and the normalized text.
-pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<(Model, String)> {
-    let model = Model { types: PRIMITIVES.into(), root: 0, field_count: 0 };
-    let mut parser = Parser { model, names: HashMap::new(), field: None };
+pub(crate) struct Parsed {
+    pub(crate) model: Model,
+    pub(crate) normalized: String,
+    /// An invalid default. It does not affect the encoding.
+    pub(crate) flaw: Option<InvalidSchema>,
+}
+
+pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<Parsed> {
+    let model =
+        Model { types: PRIMITIVES.into(), root: 0, logical: HashMap::new(), field_count: 0 };
+    let mut parser = Parser { model, names: HashMap::new(), defaults: Vec::new(), field: None };
     let mut seen = HashSet::new();
     for dependency in dependencies.iter().filter(|it| seen.insert(&it.text)) {
         parser.document(&dependency.text).map_err(|it| it.within("reference", &dependency.name))?;
     }
+    // The dependencies are registered already, and this schema's author cannot change them.
+    parser.defaults.clear();
     let normalized = parser.document(text)?.canonical();
-    Ok((parser.model, normalized))
+    let flaw = defaults::check(&parser.model, &parser.defaults).err();
+    Ok(Parsed { model: parser.model, normalized, flaw })
 }
 
 struct Parser {
     model: Model,
     names: HashMap<String, TypeId>,
+    defaults: Vec<FieldDefault>,
     /// The innermost field whose type failed to parse.
     field: Option<String>,
 }
@@ -64,11 +75,17 @@ impl Parser {
                     if json.as_object().is_some_and(|members| members.len() == 1) {
                         *json = json.remove("type").unwrap_or(Json::Null);
                     }
-                    return Ok(id);
+                    match PRIMITIVES.into_iter().nth(id) {
+                        Some(base) if Logical::of(json, &base).is_some() => base,
+                        _ => return Ok(id),
+                    }
                 }
             },
         };
-        self.add(parsed)
+        let logical = Logical::of(json, &parsed);
+        let id = self.add(parsed)?;
+        self.model.logical.extend(logical.map(|logical| (id, logical)));
+        Ok(id)
     }
 
     fn reference(&self, json: &mut Json<'_>, namespace: &str) -> Result<TypeId> {
@@ -128,7 +145,13 @@ impl Parser {
         let type_id = type_id.inspect_err(|_| {
             self.field.get_or_insert_with(|| name.clone());
         })?;
-        let has_default = json.get("default").is_some();
+        let default = json.get("default").map(Json::canonical);
+        let has_default = default.is_some();
+        self.defaults.extend(default.map(|text| FieldDefault {
+            field: name.clone(),
+            type_id,
+            text,
+        }));
         Ok(Field { name, aliases: aliases(json)?, type_id, has_default })
     }
 

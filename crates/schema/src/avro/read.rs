@@ -6,8 +6,10 @@
 //! union            branch index | value
 //! array, map       (count | items)... | 0    a negative count is followed by the size in bytes
 //! ```
+//!
+//! If the whole schema is `bytes`, Confluent's serializers write the value without its length.
 
-use super::{Enum, Model, Record, Type, TypeId};
+use super::{Enum, Logical, Model, Record, Type, TypeId};
 use crate::InvalidPayload;
 use crate::json::{separate, write_base64, write_float, write_string};
 use crate::limits::{DEPTH_MAX, payload_steps};
@@ -19,6 +21,10 @@ type Result<T = ()> = std::result::Result<T, InvalidPayload>;
 pub(crate) fn read(model: &Model, payload: &[u8], out: Option<&mut String>) -> Result {
     let steps = payload_steps(payload, model.field_count);
     let mut walk = Walk { model, input: Reader(payload), out, steps };
+    if matches!(model.types[model.root], Type::Bytes) {
+        walk.write_bytes(model.root, payload);
+        return Ok(());
+    }
     walk.value(model.root, 0)?;
     match walk.input.0.len() {
         0 => Ok(()),
@@ -50,11 +56,11 @@ impl<'a> Walk<'a> {
                 let branch = *self.choose(branches, "union branch")?;
                 self.value(branch, depth)
             }
-            scalar => self.scalar(scalar),
+            scalar => self.scalar(id, scalar),
         }
     }
 
-    fn scalar(&mut self, scalar: &Type) -> Result {
+    fn scalar(&mut self, id: TypeId, scalar: &Type) -> Result {
         match scalar {
             Type::Boolean => match self.input.fixed(1)? {
                 0 => self.write(|out| out.push_str("false")),
@@ -66,7 +72,10 @@ impl<'a> Walk<'a> {
                 if matches!(scalar, Type::Int) && i32::try_from(value).is_err() {
                     return Err(InvalidPayload::new(format!("{value} does not fit an int")));
                 }
-                self.write(|out| out.push_str(&value.to_string()));
+                match self.shown_as(id).and_then(|logical| logical.show_integer(value)) {
+                    Some(text) => self.write(|out| write_string(out, &text)),
+                    None => self.write(|out| out.push_str(&value.to_string())),
+                }
             }
             Type::Float => {
                 let value = f32::from_bits(self.input.fixed(4)? as u32);
@@ -78,11 +87,11 @@ impl<'a> Walk<'a> {
             }
             Type::Bytes => {
                 let bytes = self.bytes()?;
-                self.write(|out| write_base64(out, bytes));
+                self.write_bytes(id, bytes);
             }
             Type::Fixed(_, size) => {
                 let bytes = self.input.take(*size)?;
-                self.write(|out| write_base64(out, bytes));
+                self.write_bytes(id, bytes);
             }
             Type::String => {
                 let text = utf8(self.bytes()?)?;
@@ -154,6 +163,18 @@ impl<'a> Walk<'a> {
         let index = self.input.zigzag()?;
         let chosen = usize::try_from(index).ok().and_then(|it| choices.get(it));
         chosen.ok_or_else(|| InvalidPayload::new(format!("there is no {what} with index {index}")))
+    }
+
+    /// The logical type, unless the walk only validates.
+    fn shown_as(&self, id: TypeId) -> Option<Logical> {
+        self.out.as_ref().and_then(|_| self.model.logical.get(&id)).copied()
+    }
+
+    fn write_bytes(&mut self, id: TypeId, bytes: &[u8]) {
+        match self.shown_as(id).and_then(|logical| logical.show_bytes(bytes)) {
+            Some(text) => self.write(|out| write_string(out, &text)),
+            None => self.write(|out| write_base64(out, bytes)),
+        }
     }
 
     fn write(&mut self, write: impl FnOnce(&mut String)) {

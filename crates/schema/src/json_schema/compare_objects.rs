@@ -149,7 +149,13 @@ fn is_open(model: &Model, object: &Object) -> bool {
 }
 
 fn schema_of_undeclared(check: &mut Comparison<'_>, object: &Object, name: &str) -> NodeId {
-    let mut affordable = object.patterns.iter().take_while(|it| check.spend(it.0.cost(name)));
-    let matching = affordable.find(|it| it.0.regex.is_match(name));
-    matching.map(|it| it.1).or(object.additional).unwrap_or(ANY)
+    for (pattern, id) in &object.patterns {
+        match pattern.matches(name, &mut |steps| check.spend(steps)) {
+            Some(true) => return *id,
+            Some(false) => {}
+            // The check fails as too complex.
+            None => break,
+        }
+    }
+    object.additional.unwrap_or(ANY)
 }

@@ -1,12 +1,13 @@
 //! Compiles a JSON Schema into nodes.
 //!
-//! Subschemas wait in a queue and each is compiled once, so references cause neither recursion nor
-//! repeated work. Definitions that nothing refers to are not compiled.
+//! Subschemas wait in a queue and each is compiled once per dynamic scope, so references cause neither
+//! recursion nor repeated work. Definitions that nothing refers to are not compiled.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
+use super::dynamic::{DynamicScopes, EMPTY_SCOPE, ScopeId};
 use super::pattern::Patterns;
-use super::resources::{Draft, Resources, Value, address};
+use super::resources::{Draft, Resources, Value, address, dynamic_anchor};
 use super::{ANY, Criterion, Model, Node, NodeId};
 use crate::error::quote;
 use crate::json::{self, Json};
@@ -20,8 +21,22 @@ const COMBINATIONS: [(&str, Criterion); 3] =
 
 const REFERENCES: [&str; 3] = ["$ref", "$dynamicRef", "$recursiveRef"];
 
-/// Returns the model and the normalized text.
-pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<(Model, String)> {
+pub(crate) struct Parsed {
+    pub(crate) model: Model,
+    pub(crate) normalized: String,
+    /// Why the schema compiled only with [`Semantics::Legacy`].
+    pub(crate) flaw: Option<InvalidSchema>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Semantics {
+    Standard,
+    /// What brokers below feature level 16 did: `regex-lite` matches all patterns, and dynamic
+    /// references work like `$ref`. A schema that they registered may compile only this way.
+    Legacy,
+}
+
+pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<Parsed> {
     // A property takes two levels of JSON.
     let parse = |text| json::parse(text, 2 * DEPTH_MAX + 2).map_err(InvalidSchema::new);
     let root = parse(text)?;
@@ -34,51 +49,81 @@ pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<(Model, S
     for (name, document) in &documents {
         resources.add(name, document).map_err(|it| it.within("reference", name))?;
     }
-    let compiler = Compiler {
-        resources,
-        patterns: Patterns::default(),
-        model: Model {
-            nodes: vec![Node::Any],
-            root: ANY,
-            defaults: BTreeSet::new(),
-            pattern_bytes: 0,
-        },
-        ids: HashMap::new(),
-        queue: Vec::new(),
+    let compile = |semantics| Compiler::new(&resources, semantics).run(&root);
+    let (model, flaw) = match compile(Semantics::Standard) {
+        Ok(model) => (model, None),
+        Err(error) => (compile(Semantics::Legacy).map_err(|_| error.clone())?, Some(error)),
     };
-    Ok((compiler.run(&root)?, root.canonical()))
+    Ok(Parsed { model, normalized: root.canonical(), flaw })
 }
 
 pub(super) struct Compiler<'a> {
-    pub(super) resources: Resources<'a>,
+    pub(super) resources: &'a Resources<'a>,
     pub(super) patterns: Patterns,
+    scopes: DynamicScopes<'a>,
+    /// The dynamic scope inside the subschema that is being compiled.
+    scope: ScopeId,
     model: Model,
-    ids: HashMap<usize, NodeId>,
-    /// Each subschema that waits to be compiled, with the name that errors call it by.
-    queue: Vec<(NodeId, Value<'a>, &'a str)>,
+    /// Keyed by the subschema's address and the scope from which it is reached.
+    ids: HashMap<(usize, ScopeId), NodeId>,
+    /// The node of each subschema whose compilation has started, by its address and inner scope.
+    started: HashMap<(usize, ScopeId), NodeId>,
+    /// The addresses in `started`.
+    seen: HashSet<usize>,
+    queue: Vec<Waiting<'a>>,
+}
+
+/// A subschema that waits to be compiled.
+struct Waiting<'a> {
+    id: NodeId,
+    schema: Value<'a>,
+    outer: ScopeId,
+    /// What errors call it.
+    name: &'a str,
 }
 
 impl<'a> Compiler<'a> {
+    fn new(resources: &'a Resources<'a>, semantics: Semantics) -> Self {
+        let anchors = match semantics {
+            Semantics::Standard => &resources.dynamic_anchors[..],
+            Semantics::Legacy => &[],
+        };
+        let nodes = vec![Node::Any];
+        Self {
+            resources,
+            patterns: Patterns::new(semantics),
+            scopes: DynamicScopes::new(anchors),
+            scope: EMPTY_SCOPE,
+            model: Model { nodes, root: ANY, defaults: BTreeSet::new(), expanded_bytes: 0 },
+            ids: HashMap::new(),
+            started: HashMap::new(),
+            seen: HashSet::new(),
+            queue: Vec::new(),
+        }
+    }
+
     fn run(mut self, root: Value<'a>) -> Result<Model> {
         self.model.root = self.enqueue(root, "#");
-        while let Some((id, schema, name)) = self.queue.pop() {
-            self.model.nodes[id] = self.node(schema).map_err(|it| it.within("schema", name))?;
+        while let Some(Waiting { id, schema, outer, name }) = self.queue.pop() {
+            self.model.nodes[id] =
+                self.node_in_scope(id, schema, outer).map_err(|it| it.within("schema", name))?;
             if schema.get("default").is_some() {
                 self.model.defaults.insert(id);
             }
         }
         shorten_references(&mut self.model)?;
-        Ok(Model { pattern_bytes: self.patterns.bytes, ..self.model })
+        Ok(Model { expanded_bytes: self.patterns.memory.bytes + self.scopes.bytes, ..self.model })
     }
 
     /// Returns the id that the subschema will have.
     pub(super) fn enqueue(&mut self, schema: Value<'a>, name: &'a str) -> NodeId {
-        if let Some(&id) = self.ids.get(&address(schema)) {
+        let outer = self.scope;
+        if let Some(&id) = self.ids.get(&(address(schema), outer)) {
             return id;
         }
         let id = self.add(Node::Any);
-        self.ids.insert(address(schema), id);
-        self.queue.push((id, schema, name));
+        self.ids.insert((address(schema), outer), id);
+        self.queue.push(Waiting { id, schema, outer, name });
         id
     }
 
@@ -91,6 +136,18 @@ impl<'a> Compiler<'a> {
             return parts.pop().unwrap_or(Node::Any);
         }
         Node::Combination(criterion, parts.into_iter().map(|it| self.add(it)).collect())
+    }
+
+    fn node_in_scope(&mut self, id: NodeId, schema: Value<'a>, outer: ScopeId) -> Result<Node> {
+        self.scope = self.scopes.enter(outer, schema, self.resources)?;
+        let first = *self.started.entry((address(schema), self.scope)).or_insert(id);
+        if first != id {
+            return Ok(Node::Reference(first));
+        }
+        if !self.seen.insert(address(schema)) {
+            self.scopes.reserve(size_of::<Node>() + schema.canonical().len())?;
+        }
+        self.node(schema)
     }
 
     fn node(&mut self, schema: Value<'a>) -> Result<Node> {
@@ -131,7 +188,9 @@ impl<'a> Compiler<'a> {
                     "{keyword} {url} not found: define it or add a reference"
                 ))
             })?;
-            parts.push(Node::Reference(self.enqueue(target, url)));
+            let anchor = dynamic_anchor(keyword, url, target);
+            let outermost = anchor.and_then(|name| self.scopes.outermost(self.scope, name));
+            parts.push(Node::Reference(self.enqueue(outermost.unwrap_or(target), url)));
         }
         Ok(parts)
     }

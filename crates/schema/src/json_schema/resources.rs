@@ -10,6 +10,9 @@ use crate::limits::NAME_BYTES_MAX;
 
 pub(super) type Value<'a> = &'a Json<'a>;
 
+/// `"$recursiveAnchor": true` works like a `$dynamicAnchor` with this name, which no other can have.
+const RECURSIVE_ANCHOR: &str = "#";
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Draft {
     V4,
@@ -33,6 +36,8 @@ pub(super) struct Resources<'a> {
     anchors: HashMap<(usize, &'a str), Value<'a>>,
     /// Keyed by the address of each object.
     scopes: HashMap<usize, Scope<'a>>,
+    /// The address of the resource, the name and the subschema.
+    pub(super) dynamic_anchors: Vec<(usize, &'a str, Value<'a>)>,
 }
 
 impl<'a> Resources<'a> {
@@ -44,6 +49,11 @@ impl<'a> Resources<'a> {
 
     pub(super) fn draft(&self, schema: Value<'a>) -> Draft {
         self.scopes.get(&address(schema)).map_or(Draft::V7, |scope| scope.draft)
+    }
+
+    /// The address of the resource that contains the subschema.
+    pub(super) fn resource(&self, schema: Value<'a>) -> Option<usize> {
+        self.scopes.get(&address(schema)).map(|scope| address(scope.resource))
     }
 
     pub(super) fn resolve(&self, from: Value<'a>, reference: &str) -> Option<Value<'a>> {
@@ -87,9 +97,31 @@ impl<'a> Resources<'a> {
         for anchor in anchors.into_iter().flatten().filter(|it| !it.is_empty()) {
             self.anchors.insert((address(scope.resource), anchor), value);
         }
+        let is_root = std::ptr::eq(value, scope.resource);
+        let recursive = (is_root && is_recursive_anchor(value)).then_some(RECURSIVE_ANCHOR);
+        for name in string("$dynamicAnchor").into_iter().chain(recursive) {
+            self.dynamic_anchors.push((address(scope.resource), name, value));
+        }
         self.scopes.insert(address(value), scope.clone());
         members.iter().try_for_each(|(_, member)| self.index(member, scope.clone()))
     }
+}
+
+/// The anchor that a reference must look up in its dynamic scope. There is one only if the static
+/// `target` has that anchor too. Otherwise the reference works like `$ref`.
+pub(super) fn dynamic_anchor<'a>(keyword: &str, url: &str, target: Value<'a>) -> Option<&'a str> {
+    match keyword {
+        "$dynamicRef" => {
+            let fragment = percent_decode(url.split_once('#')?.1)?;
+            target.get("$dynamicAnchor")?.as_str().filter(|&name| name == fragment)
+        }
+        "$recursiveRef" => is_recursive_anchor(target).then_some(RECURSIVE_ANCHOR),
+        _ => None,
+    }
+}
+
+fn is_recursive_anchor(schema: Value<'_>) -> bool {
+    matches!(schema.get("$recursiveAnchor"), Some(Json::Bool(true)))
 }
 
 /// Identifies a subschema by its place in memory.

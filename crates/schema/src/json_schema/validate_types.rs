@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use super::validate::{Result, Validator};
+use super::validate::{Result, Stop, Validator};
 use super::{Array, Kind, Object, Pattern, Typed};
 use crate::error::quote;
 use crate::json::{Json, Number};
@@ -157,8 +157,7 @@ impl Validator<'_> {
     }
 
     fn matches(&mut self, pattern: &Pattern, text: &str) -> Result<bool> {
-        self.spend(pattern.cost(text))?;
-        Ok(pattern.regex.is_match(text))
+        pattern.matches(text, &mut |steps| self.spend(steps).is_ok()).ok_or(Stop::Exhausted)
     }
 }
 

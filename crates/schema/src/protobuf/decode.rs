@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::model::{Field, Message, Model, Type};
-use super::validate::split_indexes;
+use super::validate::identify;
 use super::wire::{Value, next_field, unpack};
 use crate::InvalidPayload;
 use crate::json::{separate, write_base64, write_float, write_string};
@@ -16,9 +16,9 @@ pub(super) type Result<T = ()> = std::result::Result<T, InvalidPayload>;
 /// The values of each field that is present, by field number.
 pub(super) type Fields<'a> = BTreeMap<u32, Vec<Value<'a>>>;
 
-/// The caller has validated the payload, which bounds the recursion here.
+/// `identify` validates the payload, which bounds the recursion here.
 pub(crate) fn decode(model: &Model, payload: &[u8], out: &mut String) -> Result {
-    let (message, bytes) = split_indexes(model, payload)?;
+    let (message, bytes) = identify(model, payload)?;
     Decoder { model, out }.message(message, &[Value::Bytes(bytes)])
 }
 

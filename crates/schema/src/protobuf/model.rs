@@ -31,7 +31,10 @@ pub(super) struct Message {
     pub(super) is_map_entry: bool,
     pub(super) fields: BTreeMap<u32, Field>,
     pub(super) required_count: usize,
+    /// The nested messages, including the entries of maps.
     pub(super) nested: Vec<MessageId>,
+    /// The nested messages without the entries of maps.
+    pub(super) declared: Vec<MessageId>,
 }
 
 #[derive(Debug)]
@@ -96,6 +99,8 @@ impl Message {
         let fields: BTreeMap<_, _> =
             declared.zip(0..).map(|(it, at)| (it.number(), Field::new(&it, at, ids))).collect();
         let full_name = message.full_name();
+        let declared_types = (proto.nested_type.iter())
+            .filter(|nested| !nested.options.as_ref().is_some_and(|options| options.map_entry()));
         Self {
             full_name: full_name.to_owned(),
             local_name: full_name[message.package_name().len()..]
@@ -106,6 +111,7 @@ impl Message {
             required_count: fields.values().filter(|it| it.is_required()).count(),
             fields,
             nested: child_ids(full_name, &proto.nested_type, ids),
+            declared: child_ids(full_name, declared_types, ids),
         }
     }
 }
@@ -147,11 +153,11 @@ pub(super) fn keyword(kind: Type) -> String {
     kind.as_str_name().trim_start_matches("TYPE_").to_lowercase()
 }
 
-fn child_ids(
+fn child_ids<'a>(
     scope: &str,
-    children: &[prost_types::DescriptorProto],
+    children: impl IntoIterator<Item = &'a prost_types::DescriptorProto>,
     ids: &HashMap<String, usize>,
 ) -> Vec<MessageId> {
-    let names = children.iter().map(|it| format!("{scope}.{}", it.name()));
+    let names = children.into_iter().map(|it| format!("{scope}.{}", it.name()));
     names.map(|name| ids[name.trim_start_matches('.')]).collect()
 }

@@ -1,13 +1,9 @@
 //! Validates a Protobuf payload.
 //!
-//! ```text
-//! payload    count | index... | message    zigzag varints; a count of 0 means the indexes [0]
-//! ```
-//!
-//! The first index picks a top-level message, and each further index a nested one. Unknown fields
-//! pass, as Protobuf requires. A known field with the wrong wire type does not: most libraries
-//! treat it as unknown, but then nearly any message would match any schema.
+//! Unknown fields pass, as Protobuf requires. A known field with the wrong wire type does not: most
+//! libraries treat it as unknown, but then nearly any message would match any schema.
 
+use super::indexes::{Target, split_indexes};
 use super::model::{Field, Message, Model, Type};
 use super::wire::{Value, next_field, unpack};
 use crate::InvalidPayload;
@@ -17,28 +13,28 @@ use crate::reader::{Reader, utf8};
 type Result<T = ()> = std::result::Result<T, InvalidPayload>;
 
 pub(crate) fn validate(model: &Model, payload: &[u8]) -> Result {
-    let (message, bytes) = split_indexes(model, payload)?;
-    check_message(model, message, bytes, 1)
+    identify(model, payload).map(drop)
 }
 
-/// Returns the message type that the payload names, and the encoded message.
-pub(super) fn split_indexes<'a>(
-    model: &'a Model,
-    payload: &'a [u8],
-) -> Result<(&'a Message, &'a [u8])> {
-    let mut input = Reader(payload);
-    let count = input.zigzag()?;
-    let mut message: Option<&Message> = None;
-    for _ in 0..if count == 0 { 1 } else { count } {
-        let index = if count == 0 { 0 } else { input.zigzag()? };
-        let choices = message.map_or(&model.roots, |it| &it.nested);
-        let id = usize::try_from(index).ok().and_then(|it| choices.get(it)).ok_or_else(|| {
-            InvalidPayload::new(format!("the schema has no message with index {index}"))
-        })?;
-        message = Some(&model.messages[*id]);
+/// Returns the message type that the payload names and conforms to, and the encoded message. If two
+/// types qualify, it is the one that knows more of the payload's fields.
+pub(super) fn identify<'a>(model: &'a Model, payload: &'a [u8]) -> Result<(&'a Message, &'a [u8])> {
+    let Target { preferred, alternative, bytes } = split_indexes(model, payload)?;
+    let checked = check_message(model, preferred, bytes, 1);
+    let is_better = |other: &&Message| {
+        (checked.is_err() || known_fields(other, bytes) > known_fields(preferred, bytes))
+            && check_message(model, other, bytes, 1).is_ok()
+    };
+    match alternative.filter(is_better) {
+        Some(other) => Ok((other, bytes)),
+        None => checked.map(|()| (preferred, bytes)),
     }
-    let negative = || InvalidPayload::new("the number of message indexes is negative");
-    Ok((message.ok_or_else(negative)?, input.0))
+}
+
+fn known_fields(message: &Message, bytes: &[u8]) -> usize {
+    let mut input = Reader(bytes);
+    let fields = std::iter::from_fn(|| next_field(&mut input, 1).ok().flatten());
+    fields.filter(|(number, _)| message.fields.contains_key(number)).count()
 }
 
 fn check_message(model: &Model, message: &Message, bytes: &[u8], depth: usize) -> Result {

@@ -104,3 +104,56 @@ fn a_payload_is_decoded_and_must_be_complete() {
     assert_payload(&schema, b"\0\x02\x02\xff", "UTF-8");
     assert_payload(&parse(Avro, r#""int""#), b"\xff\xff\xff\xff\x7f", "does not fit");
 }
+
+#[test]
+fn a_schema_of_only_bytes_has_no_length() {
+    for text in [r#""bytes""#, r#"{"type":"bytes","doc":""}"#] {
+        assert_eq!(parse(Avro, text).decode(b"hello").unwrap(), r#""aGVsbG8=""#);
+        assert_payload(&parse(Avro, text), b"", "");
+    }
+    assert_eq!(parse(Avro, r#"["bytes"]"#).decode(b"\0\x04hi").unwrap(), r#""aGk=""#);
+}
+
+fn with_default(kind: &str, default: &str) -> String {
+    record(&format!("{{'name':'a','type':{kind},'default':{default}}}")).replace('\'', "\"")
+}
+
+#[test]
+fn a_new_schema_needs_valid_defaults() {
+    let point = "{'type':'record','name':'P','fields':[
+        {'name':'x','type':'int'},{'name':'y','type':'int','default':0}]}";
+    for [kind, valid, invalid] in [
+        ["'string'", "''", "null"],
+        ["'boolean'", "true", "'true'"],
+        ["'int'", "-2147483648", "2147483648"],
+        ["'long'", "2147483648", "1.5"],
+        ["'double'", "'NaN'", "'none'"],
+        ["'bytes'", "'ÿ'", "0"],
+        ["{'type':'int','logicalType':'date'}", "0", "'1970-01-01'"],
+        ["['null','string']", "'any branch'", "1"],
+        ["{'type':'enum','name':'E','symbols':['A']}", "'A'", "'B'"],
+        ["{'type':'array','items':'R'}", "[{'a':[{}]}]", "[{'a':[1]}]"],
+        ["{'type':'map','values':'int'}", "{'k':1}", "{'k':'1'}"],
+        [point, "{'x':1}", "{'y':1}"],
+    ] {
+        assert_eq!(parse(Avro, &with_default(kind, valid)).check_new(), Ok(()));
+        let error = parse(Avro, &with_default(kind, invalid)).check_new().unwrap_err().to_string();
+        assert!(error.starts_with("field \"a\": the default") && error.contains("not a valid"));
+    }
+}
+
+#[test]
+fn a_stored_schema_with_an_invalid_default_still_works() {
+    let stored = with_default("'string'", "null");
+    assert_eq!(parse(Avro, &stored).decode(b"\x02x").unwrap(), r#"{"a":"x"}"#);
+    let referring = Schema::parse(Avro, r#"["R"]"#, &[Dependency::new("R", stored)]).unwrap();
+    assert_eq!(referring.check_new(), Ok(()));
+}
+
+#[test]
+fn the_check_of_a_default_is_bounded() {
+    let twins = "['R',{'type':'record','name':'S','fields':[{'name':'a','type':['R','S']}]}]";
+    let default = format!("{}1{}", "{'a':".repeat(60), "}".repeat(60));
+    let error = parse(Avro, &with_default(twins, &default)).check_new().unwrap_err();
+    assert!(error.to_string().contains("too complex"), "{error}");
+}

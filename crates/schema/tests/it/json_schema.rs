@@ -163,6 +163,6 @@ fn normalization_ignores_key_order_and_white_space() {
 fn invalid_schemas_are_refused_with_the_cause() {
     assert_refused(Json, r#"{"properties":{"a":{"type":"int"}}}"#, r#"schema "a": unknown type"#);
     assert_refused(Json, r#"{"required":true}"#, "must be an array");
-    assert_refused(Json, r#"{"pattern":"(?=a)"}"#, "not supported");
+    assert_refused(Json, r#"{"pattern":"(?>a)"}"#, "not supported");
     assert_refused(Json, r##"{"$ref":"#"}"##, "cycle");
 }

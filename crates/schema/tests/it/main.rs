@@ -4,9 +4,12 @@
 
 mod avro;
 mod diff;
+mod dynamic_references;
 mod json_schema;
 mod limits;
+mod logical_types;
 mod mutation;
+mod patterns;
 mod protobuf;
 
 use tidelog_schema::Schema;

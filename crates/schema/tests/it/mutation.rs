@@ -75,6 +75,23 @@ fn json_schema_survives_mutations() {
 }
 
 #[test]
+fn patterns_survive_mutations() {
+    let pattern = r"^(?<n>[\w-.é]|\p{Lu}{2,3}?)+(?<!\ud83d\ude00|\cJ)(?=\x41\b|[^\0-\u{20}]*$)";
+    let to_text =
+        |bytes: &[u8]| format!(r#"{{"pattern":"{}"}}"#, lossy(bytes).replace('\\', r"\\"));
+    run(SchemaFormat::Json, pattern.as_bytes(), to_text, "\"é-ÀB😀\"".as_bytes());
+}
+
+#[test]
+fn logical_types_survive_mutations() {
+    let text = r#"{"type":"record","name":"R","fields":[
+        {"name":"a","type":{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}},
+        {"name":"b","type":{"type":"bytes","logicalType":"big-decimal"},"default":""},
+        {"name":"c","type":{"type":"long","logicalType":"timestamp-millis"},"default":0}]}"#;
+    run(SchemaFormat::Avro, text.as_bytes(), lossy, b"\x04\xfb\x2e\x06\x02\x07\x05\xff\xff\x7f");
+}
+
+#[test]
 fn protobuf_survives_mutations() {
     let legacy = (protobuf::LEGACY, &b"\0\x0a\0\x23\x28\x01\x24"[..]);
     for (text, payload) in [(protobuf::ORDER, protobuf::PAYLOAD), legacy] {

@@ -146,3 +146,24 @@ fn a_payload_is_decoded_as_the_message_that_its_indexes_name() {
     assert_eq!(legacy.decode(b"\0\x0a\0\x23\x28\x01\x24").unwrap(), r#"{"s":"","g":[{"x":1}]}"#);
     assert_payload(&legacy, b"\0", "field s: the field is required");
 }
+
+#[test]
+fn message_indexes_may_or_may_not_count_map_entries() {
+    let source = "syntax = 'proto3'; message Outer { map<string, int32> m = 1;
+        message A { bool a = 1; } message B { string b = 1; } message C { string c = 2; } }";
+    for text in [source, &parse(Protobuf, source).serialized()] {
+        let schema = parse(Protobuf, text);
+        let decode =
+            |index: u8, message: &[u8]| schema.decode(&[&[4, 0, 2 * index], message].concat());
+        for (position, message, expected) in [
+            (0, &b"\x08\x01"[..], r#"{"a":true}"#),
+            (1, b"\x0a\x01x", r#"{"b":"x"}"#),
+            (2, b"\x12\x01x", r#"{"c":"x"}"#),
+        ] {
+            assert_eq!(decode(position, message).unwrap(), expected);
+            assert_eq!(decode(position + 1, message).unwrap(), expected);
+        }
+        assert!(decode(1, b"\x0d\0\0\0\0").unwrap_err().to_string().starts_with("field a:"));
+        assert!(decode(4, b"").unwrap_err().to_string().contains("no message with index 4"));
+    }
+}
