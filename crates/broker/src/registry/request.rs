@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tidelog_core::Session;
 use tidelog_core::schemas::{Deleted, Import, Problem};
 use tidelog_proto::v1;
@@ -27,8 +28,10 @@ struct Submitted {
     references: Option<Vec<Reference>>,
     id: Option<i32>,
     version: Option<i32>,
-    rule_set: Option<IgnoredAny>,
-    metadata: Option<IgnoredAny>,
+    #[serde(default)]
+    rule_set: Value,
+    #[serde(default)]
+    metadata: Value,
 }
 
 #[derive(Deserialize)]
@@ -96,10 +99,10 @@ impl Request {
     /// The schema in the body.
     pub(super) fn schema(&self) -> Result<(v1::Schema, Import), Failure> {
         let body: Submitted = self.json()?;
-        if body.rule_set.is_some() || body.metadata.is_some() {
+        if !is_empty(&body.rule_set) || !is_empty(&body.metadata) {
             // Dropping them silently could turn off a rule, such as the encryption of a field.
             return Err(Problem::NotPermitted
-                .because("Tidelog does not support ruleSet or metadata")
+                .because("Tidelog does not support ruleSet or metadata: leave them empty")
                 .into());
         }
         let reference = |Reference { name, subject, version }| v1::SchemaReference {
@@ -119,6 +122,23 @@ impl Request {
             },
             import,
         ))
+    }
+}
+
+/// Whether a rule set or metadata has no content. Some clients always send their empty structure.
+pub(super) fn is_empty(value: &Value) -> bool {
+    let has_no_items = |member: &Value| match member {
+        Value::Null => true,
+        Value::Array(items) => items.is_empty(),
+        Value::Object(items) => items.is_empty(),
+        _ => false,
+    };
+    match value {
+        // `enableAt` only says where the rules run.
+        Value::Object(members) => {
+            members.iter().all(|(name, member)| name == "enableAt" || has_no_items(member))
+        }
+        _ => value.is_null(),
     }
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tidelog_core::schemas::{Problem, Setting};
 use tidelog_types::schema::{Compatibility, RegistryMode, UnknownWord};
 
-use super::request::Request;
+use super::request::{Request, is_empty};
 use super::{Failure, Outcome, Reply};
 
 pub(super) async fn config(request: &Request) -> Outcome {
@@ -20,10 +20,16 @@ pub(super) async fn config(request: &Request) -> Outcome {
     Ok(Reply::Json(json!({"compatibilityLevel": level.name()})))
 }
 
+/// A body without a level leaves the level as it is.
 pub(super) async fn set_config(request: &Request) -> Outcome {
-    let level: Compatibility =
-        word(request, &["compatibility", "compatibilityLevel"], Problem::InvalidCompatibility)?;
-    configure(request, Setting::Compatibility(Some(level))).await?;
+    let level: Compatibility = match member(request, &["compatibility", "compatibilityLevel"])? {
+        Some(value) => {
+            let level = parse(&value, Problem::InvalidCompatibility)?;
+            configure(request, Setting::Compatibility(Some(level))).await?;
+            level
+        }
+        None => request.session.schemas().settings_to_change(request.param("{subject}")).await?.1,
+    };
     Ok(Reply::Json(json!({"compatibility": level.name()})))
 }
 
@@ -44,7 +50,8 @@ pub(super) async fn mode(request: &Request) -> Outcome {
 }
 
 pub(super) async fn set_mode(request: &Request) -> Outcome {
-    let mode: RegistryMode = word(request, &["mode"], Problem::InvalidMode)?;
+    let value = member(request, &["mode"])?.unwrap_or_default();
+    let mode: RegistryMode = parse(&value, Problem::InvalidMode)?;
     configure(request, Setting::Mode(Some(mode))).await?;
     Ok(Reply::Json(json!({"mode": mode.name()})))
 }
@@ -69,19 +76,35 @@ async fn configure(request: &Request, setting: Setting) -> Result<(), Failure> {
         .await?)
 }
 
-/// Parses the body's member with one of `names`. Refuses other settings, except `normalize`, which is
-/// always on.
-fn word<T: FromStr<Err = UnknownWord>>(
-    request: &Request,
-    names: &[&str],
-    problem: Problem,
-) -> Result<T, Failure> {
+/// Returns the body's member with one of `names`. Refuses other settings that would have an effect.
+fn member(request: &Request, names: &[&str]) -> Result<Option<Value>, Failure> {
     let mut members: BTreeMap<String, Value> = request.json()?;
-    members.retain(|name, value| !value.is_null() && name != "normalize");
+    members.retain(|name, value| !has_no_effect(name, value));
     if let Some(other) = members.keys().find(|name| !names.contains(&name.as_str())) {
         let message = format!("Tidelog does not support the setting {:?}", format!("{other:.64}"));
         return Err(Problem::NotPermitted.because(message).into());
     }
-    let word = members.values().find_map(Value::as_str).unwrap_or_default();
+    Ok(members.into_values().next())
+}
+
+/// Whether a setting of Confluent's registry asks for what Tidelog does anyway.
+fn has_no_effect(name: &str, value: &Value) -> bool {
+    match name {
+        _ if value.is_null() => true,
+        // Schemas are always normalized, and there are no rules to validate.
+        "normalize" | "validateRules" => true,
+        "validateFields" => value == false,
+        "validateNewSchemas" => value == true,
+        "compatibilityPolicy" => value == "STRICT",
+        "alias" | "aliasForDeks" | "compatibilityGroup" => value == "",
+        "defaultMetadata" | "overrideMetadata" | "defaultRuleSet" | "overrideRuleSet" => {
+            is_empty(value)
+        }
+        _ => false,
+    }
+}
+
+fn parse<T: FromStr<Err = UnknownWord>>(value: &Value, problem: Problem) -> Result<T, Failure> {
+    let word = value.as_str().unwrap_or_default();
     word.parse().map_err(|err: UnknownWord| problem.because(err.to_string()).into())
 }

@@ -47,6 +47,11 @@ impl Candidate {
             it.guid == *guid || (it.format, &it.text, &it.references) == (*format, text, references)
         })
     }
+
+    /// Refuses a schema that may stay in a registry, but may not be added to one.
+    fn check_new(&self) -> Result<(), RegistryError> {
+        self.parsed.check_new().map_err(|err| Problem::InvalidSchema.because(err.to_string()))
+    }
 }
 
 impl Registry<'_> {
@@ -102,6 +107,9 @@ impl Registry<'_> {
                 None => versions(&tables, subject, Deleted::Hidden),
             };
             let candidate = self.parse(&tables, schema).await?;
+            if candidate.find_in(versions(&tables, subject, Deleted::Hidden)).is_none() {
+                candidate.check_new()?;
+            }
             self.incompatibilities(&tables, subject, &candidate, earlier).await
         })
     }
@@ -148,6 +156,7 @@ impl Registry<'_> {
         check_writable(&tables, subject)?;
         check_import(&tables, subject, import)?;
         if import.id.is_none() {
+            candidate.check_new()?;
             let reasons = self.incompatibilities(&tables, subject, &candidate, live).await?;
             if !reasons.is_empty() {
                 let level = tables.compatibility(Some(subject));
