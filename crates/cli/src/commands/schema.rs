@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
+use tidelog_client::ErrorCode;
 use tidelog_client::schemas::{
     Compatibility, Registered, RegistryMode, Schema, SchemaFormat, SchemaId, Schemas, Setting,
 };
@@ -23,7 +24,13 @@ pub(crate) enum SchemaCommand {
     /// Add a version to a subject, unless it has an equivalent schema
     Register(Submitted),
     /// Check that a schema is valid, and compatible with a subject
-    Check(Submitted),
+    Check {
+        #[command(flatten)]
+        submitted: Submitted,
+        /// Fail if the subject does not exist yet
+        #[arg(long)]
+        must_exist: bool,
+    },
     /// List the subjects
     #[command(visible_alias = "ls")]
     List,
@@ -131,12 +138,27 @@ pub(crate) async fn run(globals: &Globals, command: SchemaCommand) -> Result<Exi
                 format!("version {version} of subject {subject} has schema id {id}"),
             )?;
         }
-        SchemaCommand::Check(args) => {
-            schemas.check(&args.subject, &args.schema()?).await?;
+        SchemaCommand::Check { submitted, must_exist } => {
+            let subject = &submitted.subject;
+            schemas.check(subject, &submitted.schema()?).await?;
+            // A first version passes the check, and so does any schema for a misspelt subject.
+            let exists = match schemas.version(subject, None).await {
+                Ok(_) => true,
+                Err(err) if err.code() == Some(ErrorCode::ResourceNotFound) && !must_exist => false,
+                Err(err) => return Err(err.into()),
+            };
+            let sentence = if exists {
+                format!("the schema is compatible with subject {subject}")
+            } else {
+                format!(
+                    "the schema is valid, but subject {subject} does not exist, so nothing was \
+                     compared"
+                )
+            };
             report(
                 "schema.check",
-                json!({"subject": args.subject}),
-                format!("the schema is compatible with subject {}", args.subject),
+                json!({"subject": subject, "subject_exists": exists}),
+                sentence,
             )?;
         }
         SchemaCommand::List => list(globals, &schemas).await?,
