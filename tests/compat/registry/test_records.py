@@ -3,6 +3,8 @@
 import json
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import UTC, datetime
+from decimal import Decimal
 
 import grpc
 import pytest
@@ -171,6 +173,24 @@ def test_the_command_line_prints_each_format_as_json(
     assert printed(cli, topic) == [ORDER, ORDER, ORDER, "no schema"]
     # `produce --json` must be able to restore the records.
     assert [record.value for record in cli.consume(topic)] == [*values, b'"no schema"']
+
+
+def test_avro_bytes_and_logical_types_are_validated_and_printed(
+    rdkafka: Rdkafka, registry: SchemaRegistryClient, cli: Cli
+) -> None:
+    topic = rdkafka.create_topic(config={"value.schema.validation": "full"})
+    registry.set_compatibility(f"{topic}-value", "NONE")
+    money = {"type": "bytes", "logicalType": "decimal", "precision": 30, "scale": 2}
+    moment = {"type": "long", "logicalType": "timestamp-micros"}
+    schema = avro({"name": "total", "type": money}, {"name": "at", "type": moment})
+    total = "-12345678901234567890.05"
+    order = {"total": Decimal(total), "at": datetime(2024, 2, 29, 12, 0, 0, 5, UTC)}
+    raw = AvroSerializer(registry, '"bytes"')(b"hello", value_of(topic))
+    produce(rdkafka, topic, raw, AvroSerializer(registry, schema)(order, value_of(topic)))
+    assert printed(cli, topic) == [
+        "aGVsbG8=",
+        {"total": total, "at": "2024-02-29T12:00:00.000005Z"},
+    ]
 
 
 @pytest.mark.parametrize("validation", ["id", "full"])

@@ -2,10 +2,12 @@
 
 import json
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from harness.cli import Cli
 from harness.logins import Login
 from harness.rdkafka import unique
 from harness.secured import SecuredTidelog, acl
@@ -205,6 +207,57 @@ def test_an_invalid_schema_is_refused_with_its_mistake(
 ) -> None:
     with fails(42201, "nmber"):
         registry.register_schema(subject, schema)
+
+
+def test_an_invalid_default_is_refused_unless_it_is_already_registered(
+    registry: SchemaRegistryClient, reader: SchemaRegistryClient, subject: str
+) -> None:
+    flawed = avro(ID, {**NOTE, "default": None})
+    for call in (registry.register_schema, registry.test_compatibility):
+        with fails(42201, "note", "default null"):
+            call(subject, flawed)
+    registry.update_mode(subject, "IMPORT")
+    body = {"schema": flawed.schema_str, "id": 500_000, "version": 1}
+    registry._rest_client.post(f"subjects/{subject}/versions", body=body)
+    registry.update_mode(subject, "READWRITE")
+    assert registry.lookup_schema(subject, flawed).schema_id == 500_000
+    assert reader.test_compatibility(subject, flawed)
+    assert reader.register_schema(subject, flawed) == 500_000
+    assert reader.register_schema_full_response(subject, V2).version == 2
+
+
+def test_a_config_without_a_level_keeps_the_level(
+    registry: SchemaRegistryClient, subject: str
+) -> None:
+    put, path = registry._rest_client.put, f"config/{subject}"
+    put(path, body={"compatibility": "FULL", "validateFields": False, "defaultRuleSet": {}})
+    assert put(path, body={"normalize": True}) == {"compatibility": "FULL"}
+    for name, value in [("validateFields", True), ("defaultMetadata", {"sensitive": ["a"]})]:
+        with fails(42205, name):
+            put(path, body={"compatibility": "NONE", name: value})
+    assert registry.get_compatibility(subject) == "FULL"
+
+
+def test_only_empty_metadata_and_rules_are_accepted(
+    registry: SchemaRegistryClient, subject: str
+) -> None:
+    post, path = registry._rest_client.post, f"subjects/{subject}/versions"
+    empty = {"metadata": {"tags": {}, "sensitive": []}, "ruleSet": {"domainRules": None}}
+    assert post(path, body={"schema": V1.schema_str, **empty})["version"] == 1
+    for content in ({"metadata": {"properties": {"a": ""}}}, {"ruleSet": {"domainRules": [{}]}}):
+        with fails(42205, "ruleSet or metadata"):
+            post(path, body={"schema": V1.schema_str, **content})
+
+
+@pytest.mark.usefixtures("ids")
+def test_the_command_line_says_that_a_subject_does_not_exist(
+    cli: Cli, subject: str, tmp_path: Path
+) -> None:
+    file = tmp_path / "order.avsc"
+    file.write_text(V2.schema_str)
+    assert "misspelt does not exist" in cli.run("schema", "check", "misspelt", str(file))
+    assert not cli.succeeds("schema", "check", "misspelt", str(file), "--must-exist")
+    assert cli.query("schema", "check", subject, str(file), "--must-exist")["subject_exists"]
 
 
 @pytest.mark.parametrize(("mib", "code", "limit"), [(1, 42201, "1048576"), (4, 413, "3145728")])
