@@ -193,3 +193,11 @@ def test_fifo_repeats_the_response_to_a_repeated_attempt(fifo: Queue) -> None:
     first = fifo.receive(ReceiveRequestAttemptId="1")
     assert fifo.receive(ReceiveRequestAttemptId="1") == first
     assert bodies(fifo.receive(ReceiveRequestAttemptId="2")) == ["b"]
+
+
+def test_fifo_fills_a_response_from_further_groups(fifo: Queue) -> None:
+    for number in "1234":
+        for group in "abc":
+            fifo.send(group + number, MessageGroupId=group)
+    expected = [group + number for group in "abc" for number in "1234"]
+    assert bodies(fifo.poll(MaxNumberOfMessages=10, WaitTimeSeconds=20)) == expected[:10]

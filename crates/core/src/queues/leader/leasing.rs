@@ -154,10 +154,12 @@ impl ActiveQueue {
         now: Timestamp,
     ) -> Result<Vec<LeasedRecord>, Error> {
         let (mut leased, mut bytes, mut last) = (Vec::new(), 0, None);
+        // `share` counts leasable records, so the later records of a key don't use it up.
+        let mut runs = 0;
         while leased.len() < request.max_records as usize {
             let same_key =
                 last.filter(|_| request.key_runs).and_then(|it| self.backlog.next_of_key(it));
-            let other = self.next_leasable().filter(|_| leased.len() < share);
+            let other = self.next_leasable().filter(|_| runs < share);
             let Some(offset) = same_key.or(other) else { break };
             let record = match self.records.get(cx, offset).await {
                 Ok(Some(Stored { content: Ok(record), .. })) => record,
@@ -180,6 +182,7 @@ impl ActiveQueue {
             }
             self.backlog.lease(offset, LeaseId::new(request.lease), request.lease_ms, now);
             leased.push(self.leased(offset, record));
+            runs += usize::from(same_key.is_none());
             last = Some(offset);
             if is_suspect {
                 break;
