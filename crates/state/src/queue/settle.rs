@@ -47,6 +47,12 @@ pub enum Action {
         /// The new duration.
         lease_ms: u64,
     },
+    /// Like [`Action::Renew`], but also resumes a lease that has ended in a failure, wherever a late
+    /// ack would be accepted. That failure no longer counts, because its delivery continues.
+    Reclaim {
+        /// The new duration.
+        lease_ms: u64,
+    },
 }
 
 /// The result of an [`Action`].
@@ -91,7 +97,8 @@ impl Backlog {
                 entry.failures = entry.failures.saturating_add(1);
                 self.kill(offset, entry, DeathReason::Rejected, error, now);
             }
-            Action::Renew { lease_ms } => {
+            Action::Renew { lease_ms } | Action::Reclaim { lease_ms } => {
+                entry.failures = entry.failures.saturating_sub((!entry.is_leased()).into());
                 entry.state = EntryState::Leased(after(now, *lease_ms));
                 self.set(offset, Some(entry));
             }
@@ -99,15 +106,16 @@ impl Backlog {
         SettleOutcome::Applied
     }
 
-    /// An ack may come after its lease has timed out, as long as the record was not leased again.
-    /// An ordered queue refuses even that, because the ack could overtake an earlier record of the
-    /// same lease.
+    /// An ack or a reclaim may come after its lease has timed out, as long as the record was not
+    /// leased again. An ordered queue refuses even that, because the record could overtake an
+    /// earlier one of the same lease. A share group refuses it because KIP-932 does.
     fn accepts(&self, entry: &Entry, lease: LeaseId, action: &Action) -> bool {
-        let is_late_ack = *action == Action::Ack
+        let may_be_late = matches!(action, Action::Ack | Action::Reclaim { .. })
             && entry.deliveries > 0
             && !self.queue.settings.ordered
+            && !self.queue.is_of_share_group()
             && !matches!(entry.state, EntryState::Dying { .. });
-        (entry.lease == lease || canary!(StaleLeaseAccepted)) && (entry.is_leased() || is_late_ack)
+        (entry.lease == lease || canary!(StaleLeaseAccepted)) && (entry.is_leased() || may_be_late)
     }
 
     pub(super) fn time_out(&mut self, offset: Offset, now: Timestamp) {

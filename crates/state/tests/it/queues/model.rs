@@ -99,11 +99,13 @@ impl Job {
         rules: &QueueSettings,
         now: i64,
     ) -> SettleOutcome {
-        let allows_late_ack = *action == Action::Ack && !rules.ordered && self.deliveries > 0;
+        let may_be_late = matches!(action, Action::Ack | Action::Reclaim { .. })
+            && !rules.ordered
+            && self.deliveries > 0;
         match self.stage {
             Stage::Finished => return SettleOutcome::Finished,
             Stage::Leased(_) if self.lease == lease => {}
-            Stage::Ready | Stage::Waiting(_) if self.lease == lease && allows_late_ack => {}
+            Stage::Ready | Stage::Waiting(_) if self.lease == lease && may_be_late => {}
             _ => return SettleOutcome::LeaseLost,
         }
         match action {
@@ -111,6 +113,12 @@ impl Job {
             Action::Retry { delay_ms, .. } => self.fail(*delay_ms, rules, now),
             Action::Release { delay_ms } => self.release(*delay_ms, now),
             Action::Renew { lease_ms } => self.stage = Stage::Leased(now + *lease_ms as i64),
+            Action::Reclaim { lease_ms } => {
+                if !self.is_leased() {
+                    self.failures = self.failures.saturating_sub(1);
+                }
+                self.stage = Stage::Leased(now + *lease_ms as i64);
+            }
             Action::Return => {
                 (self.stage, self.lease) = (Stage::Ready, 0);
                 self.deliveries -= 1;
@@ -298,12 +306,13 @@ impl World {
         let at = leased.unwrap_or_else(|| self.dice.below(RECORDS));
         let lease = self.jobs[at].lease.saturating_sub(self.dice.one_in(6).into()).max(1);
         let (ms, error) = (500 * self.dice.below(3) as u64, "failed".to_owned());
-        let action = match self.dice.below(12) {
+        let action = match self.dice.below(13) {
             0..3 => Action::Ack,
             3..6 => Action::Retry { delay_ms: self.dice.one_in(2).then_some(ms), error },
             6..9 => Action::Release { delay_ms: ms },
             9 => Action::Return,
             10 => Action::Reject { error },
+            11 => Action::Reclaim { lease_ms: ms },
             _ => Action::Renew { lease_ms: ms },
         };
         let (offset, now) = (Offset(at as u64), Timestamp(self.now));

@@ -131,6 +131,7 @@ fn action(words: &[&str]) -> Action {
         "return" => Action::Return,
         "reject" => Action::Reject { error },
         "renew" => Action::Renew { lease_ms: arg(words, "for", 100) },
+        "reclaim" => Action::Reclaim { lease_ms: arg(words, "for", 100) },
         other => panic!("unknown command {other}"),
     }
 }
