@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from harness.clusters import Tidelog
+from harness.processes import wait_until
 from harness.rdkafka import Rdkafka
 from harness.records import BASE_TIME_MS, Record
 
@@ -107,6 +108,23 @@ def test_a_message_returns_after_its_visibility_timeout(sqs: Any) -> None:
     assert queue.receive()[0]["MessageId"] == first["MessageId"]
 
 
+def test_a_late_visibility_change_hides_the_message_again(sqs: Any) -> None:
+    queue = Queue(sqs, RedrivePolicy=Queue(sqs).as_target(2))
+    queue.send("job")
+    (first,) = queue.receive(VisibilityTimeout=0)
+    wait_until(lambda: queue.counts() == (1, 0, 0), "the timeout")
+    queue.hide(first, 0)
+    queue.hide(first, 600)
+    assert queue.poll() == []
+    # All of that was one receive, so the message is not a dead letter yet.
+    queue.hide(first, 0)
+    (second,) = queue.receive()
+    assert second["Attributes"]["ApproximateReceiveCount"] == "2"
+    queue.delete(second)
+    with fails("InvalidParameterValue", "does not exist"):
+        queue.hide(second, 600)
+
+
 def test_a_delayed_message_does_not_hold_up_later_ones(sqs: Any) -> None:
     queue = Queue(sqs, DelaySeconds=900)
     queue.send("much later")
@@ -181,6 +199,8 @@ def test_fifo_blocks_a_group_while_it_has_a_message_in_flight(fifo: Queue) -> No
     fifo.hide(head, 0)
     with fails("InvalidParameterValue", "expired"):
         fifo.delete(head)
+    with fails("MessageNotInflight"):
+        fifo.hide(head, 600)
     (head,) = fifo.receive()
     assert head["Body"] == "a1"
     fifo.delete(head)

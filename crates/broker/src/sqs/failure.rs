@@ -22,6 +22,10 @@ impl Failure {
         Self::new("InvalidParameterValue", message)
     }
 
+    pub(super) fn missing(parameter: &str) -> Self {
+        Self::new("MissingParameter", format!("the request has no {parameter}"))
+    }
+
     pub(super) fn unsupported(feature: &str) -> Self {
         Self::new("UnsupportedOperation", format!("Tidelog does not support {feature}"))
     }

@@ -158,7 +158,8 @@ pub(super) async fn change_visibility_batch(
 
 /// As in SQS, an old receipt of a standard queue succeeds without deleting anything.
 async fn ack(queue: &QueueHandle, message: &Received) -> Result<Value, Failure> {
-    match settle(queue, message, Action::Ack).await? {
+    let receipt = record::parse_receipt(&message.receipt_handle, queue.queue())?;
+    match queue.settle(&[(receipt, Action::Ack)]).await?[0] {
         SettleOutcome::LeaseLost if queue.queue().settings.ordered => {
             Err(Failure::invalid("the receipt handle has expired"))
         }
@@ -166,33 +167,26 @@ async fn ack(queue: &QueueHandle, message: &Received) -> Result<Value, Failure> 
     }
 }
 
+/// In a standard queue, a receipt works until the message is received again.
 async fn renew(queue: &QueueHandle, message: &Received) -> Result<Value, Failure> {
-    let action = match visibility_ms(message.visibility_timeout)? {
-        None => {
-            return Err(Failure::new("MissingParameter", "the request has no VisibilityTimeout"));
-        }
-        Some(0) => Action::Retry {
-            delay_ms: Some(0),
-            error: "the consumer made the message visible again".to_owned(),
-        },
-        Some(lease_ms) => Action::Renew { lease_ms },
-    };
-    match settle(queue, message, action).await? {
+    let lease_ms = visibility_ms(message.visibility_timeout)?
+        .ok_or_else(|| Failure::missing("VisibilityTimeout"))?;
+    let receipt = record::parse_receipt(&message.receipt_handle, queue.queue())?;
+    let mut settlements = vec![(receipt, Action::Reclaim { lease_ms })];
+    if lease_ms == 0 {
+        let error = "the consumer made the message visible again".to_owned();
+        settlements.push((receipt, Action::Retry { delay_ms: Some(0), error }));
+    }
+    match queue.settle(&settlements).await?[0] {
         SettleOutcome::Applied => Ok(json!({})),
+        SettleOutcome::Finished => {
+            Err(Failure::invalid("the message of this receipt handle does not exist any more"))
+        }
         _ => Err(Failure::new(
             "MessageNotInflight",
             "the message is not in flight under this receipt handle",
         )),
     }
-}
-
-async fn settle(
-    queue: &QueueHandle,
-    message: &Received,
-    action: Action,
-) -> Result<SettleOutcome, Failure> {
-    let receipt = record::parse_receipt(&message.receipt_handle, queue.queue())?;
-    Ok(queue.settle(&[(receipt, action)]).await?[0])
 }
 
 fn visibility_ms(seconds: Option<i64>) -> Result<Option<u64>, Failure> {

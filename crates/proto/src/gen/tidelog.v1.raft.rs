@@ -741,7 +741,7 @@ pub struct PeerSettlement {
     /// Its lease.
     #[prost(fixed64, tag = "2")]
     pub lease: u64,
-    /// A SettleAction, or 0 to return a record that reached no worker.
+    /// A SettleAction, 0 to return a record that reached no worker, or -1 to reclaim an ended lease.
     #[prost(int32, tag = "3")]
     pub action: i32,
     /// The delay or lease time.

@@ -309,7 +309,9 @@ impl QueueHandle {
 
 pub(super) fn check_action(action: &Action) -> Result<(), Error> {
     let (what, ms, max) = match action {
-        Action::Renew { lease_ms } => ("lease", *lease_ms, LEASE_MAX),
+        Action::Renew { lease_ms } | Action::Reclaim { lease_ms } => {
+            ("lease", *lease_ms, LEASE_MAX)
+        }
         Action::Retry { delay_ms: Some(ms), .. } | Action::Release { delay_ms: ms } => {
             ("delay", *ms, DELAY_MAX)
         }

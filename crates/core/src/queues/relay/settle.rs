@@ -5,12 +5,17 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{self, PeerSettlement, Receipt, SettleAction, SettleOperation};
+use tidelog_types::FeatureLevel;
 use tidelog_types::queue::{ERROR_BYTES_MAX, RECORDS_PER_CALL_MAX};
 use tokio::time::Instant;
 
 use super::{Target, malformed};
 use crate::Error;
 use crate::queues::{Action, SettleOutcome};
+
+/// [`Action::Reclaim`] in a `PeerSettlement`. It is not a `SettleAction`, so native clients cannot
+/// send it.
+const RECLAIM: i32 = -1;
 
 /// Returns one result per settlement. Those of a partition are applied in order.
 pub(crate) async fn settle(
@@ -22,10 +27,12 @@ pub(crate) async fn settle(
     for (index, (receipt, _)) in settlements.iter().enumerate() {
         by_partition.entry(receipt.partition).or_default().push(index);
     }
+    let level = queue.cluster.machine().feature_level();
     let calls = by_partition.into_iter().map(|(partition, indexes)| async move {
         let (target, mut results) = (queue.with_partition(partition), Vec::new());
         for chunk in indexes.chunks(RECORDS_PER_CALL_MAX) {
-            let settlements = chunk.iter().map(|index| to_peer(&settlements[*index])).collect();
+            let settlements =
+                chunk.iter().map(|index| to_peer(&settlements[*index], level)).collect();
             let response = target
                 .call_until(Operation::Settle(SettleOperation { settlements }), deadline)
                 .await;
@@ -41,22 +48,30 @@ pub(crate) async fn settle(
     by_index.into_values().collect()
 }
 
-fn to_peer((receipt, action): &(Receipt, Action)) -> PeerSettlement {
+fn to_peer((receipt, action): &(Receipt, Action), level: FeatureLevel) -> PeerSettlement {
+    // An older leader would return the record on an unknown action, so it gets a renewal.
+    let reclaims = matches!(action, Action::Reclaim { .. }) && level >= FeatureLevel::PRIORITIES;
     let (action, time_ms, error) = match action {
         Action::Ack => (SettleAction::Ack, None, ""),
         Action::Retry { delay_ms, error } => (SettleAction::Retry, *delay_ms, error.as_str()),
         Action::Release { delay_ms } => (SettleAction::Release, Some(*delay_ms), ""),
         Action::Reject { error } => (SettleAction::Reject, None, error.as_str()),
-        Action::Renew { lease_ms } => (SettleAction::Renew, Some(*lease_ms), ""),
+        Action::Renew { lease_ms } | Action::Reclaim { lease_ms } => {
+            (SettleAction::Renew, Some(*lease_ms), "")
+        }
         _ => (SettleAction::Unspecified, None, ""),
     };
     let error = error.chars().take(ERROR_BYTES_MAX).collect();
     let (offset, lease) = (receipt.offset.cast_unsigned(), receipt.lease_id);
-    PeerSettlement { offset, lease, action: action.into(), time_ms, error }
+    let action = if reclaims { RECLAIM } else { action.into() };
+    PeerSettlement { offset, lease, action, time_ms, error }
 }
 
 pub(in crate::queues) fn action_of(settlement: &PeerSettlement) -> Action {
     let (time_ms, error) = (settlement.time_ms, settlement.error.clone());
+    if settlement.action == RECLAIM {
+        return Action::Reclaim { lease_ms: time_ms.unwrap_or_default() };
+    }
     match SettleAction::try_from(settlement.action).unwrap_or_default() {
         SettleAction::Unspecified => Action::Return,
         SettleAction::Ack => Action::Ack,
