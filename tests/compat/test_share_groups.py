@@ -1,12 +1,13 @@
 """Share groups (KIP-932), with librdkafka, the Java client and Kafka's tools."""
 
 import re
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
-from confluent_kafka import AcknowledgeType, Message, ShareConsumer
+from confluent_kafka import AcknowledgeType, KafkaError, Message, ShareConsumer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from harness.clusters import Cluster
 from harness.installed import Installed
@@ -29,15 +30,21 @@ def java(installed: Installed, tmp_path_factory: pytest.TempPathFactory) -> Comm
 
 
 def start_at_earliest(rdkafka: Rdkafka, group: str) -> None:
-    name = "share.auto.offset.reset"
-    entry = ConfigEntry(name, "earliest", incremental_operation=AlterConfigOpType.SET)
+    configure(rdkafka, group, "share.auto.offset.reset", "earliest")
+
+
+def configure(rdkafka: Rdkafka, group: str, name: str, value: object) -> None:
+    entry = ConfigEntry(name, str(value), incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource("group", group, incremental_configs=[entry])
     result(rdkafka.admin.incremental_alter_configs([resource]))
 
 
 @contextmanager
-def share_consumer(bootstrap: str, group: str, *topics: str) -> Iterator[ShareConsumer]:
+def share_consumer(
+    bootstrap: str, group: str, *topics: str, **more: object
+) -> Iterator[ShareConsumer]:
     config = {"bootstrap.servers": bootstrap, "group.id": group, "check.crcs": True}
+    config |= {name.replace("_", "."): value for name, value in more.items()}
     with ShareConsumer({**config, "share.acknowledgement.mode": "explicit"}) as consumer:
         consumer.subscribe(list(topics))
         yield consumer
@@ -72,6 +79,34 @@ def test_records_arrive_unchanged_and_return_when_released(
         messages += settle(consumer, 1, AcknowledgeType.REJECT)
         deliveries = [(message.offset(), message.delivery_count()) for message in messages]
         assert deliveries == [(len(records), count) for count in (1, 2, 3)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_finished", [False, True], ids=["available", "finished"])
+def test_an_acknowledgement_fails_after_the_lock_has_expired(
+    pytestconfig: pytest.Config, rdkafka: Rdkafka, topic: str, group: str, is_finished: bool
+) -> None:
+    # Kafka allows no lock below 15 s.
+    lock_s = 15 if pytestconfig.getoption("against") == "kafka" else 2
+    configure(rdkafka, group, "share.record.lock.duration.ms", lock_s * 1000)
+    start_at_earliest(rdkafka, group)
+    rdkafka.produce(topic, numbered(1))
+    with (
+        share_consumer(rdkafka.bootstrap, group, topic) as slow,
+        share_consumer(rdkafka.bootstrap, group, topic) as other,
+    ):
+        (first,) = wait_until(lambda: list(slow.poll(0.1)), "the record")
+        if is_finished:
+            settle(other, 1, AcknowledgeType.ACCEPT)
+        else:
+            # Only a fetch could observe the expiry, and it would take the record.
+            time.sleep(lock_s + 2)
+        slow.acknowledge(first, AcknowledgeType.ACCEPT)
+        (error,) = slow.commit_sync(TIMEOUT_S).values()
+        assert error and error.args[0].code() == KafkaError.INVALID_RECORD_STATE
+        if not is_finished:
+            (again,) = wait_until(lambda: list(slow.poll(0.1)), "the second delivery")
+            assert again.delivery_count() == 2
 
 
 @pytest.mark.slow

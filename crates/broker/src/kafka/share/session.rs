@@ -91,7 +91,7 @@ impl SessionSlot {
         if epoch == CLOSE {
             return release(std::mem::take(&mut session.acquired)).await;
         }
-        // An ack may come a little late, but a client that never acks must not fill the memory.
+        // A failover extends the locks, but a client that never acks must not fill the memory.
         for Acquired { queue, receipts } in session.acquired.values_mut() {
             let kept = 2 * Duration::from_millis(queue.queue().settings.lease_ms);
             receipts.retain(|_, (_, since)| since.elapsed() < kept);
@@ -128,19 +128,34 @@ impl ShareSession {
         let mut none = BTreeMap::new();
         let receipts =
             self.acquired.get_mut(&key).map_or(&mut none, |acquired| &mut acquired.receipts);
-        let settlements = settlements(receipts, batches, queue.queue().settings.lease_ms);
+        let lease_ms = queue.queue().settings.lease_ms;
+        let settlements = settlements(receipts, batches, lease_ms);
+        let mut are_late = Vec::new();
         for (receipt, action) in settlements.iter().flatten() {
-            match action {
+            let previous = match action {
                 Action::Renew { .. } => receipts.insert(receipt.offset, (*receipt, Instant::now())),
                 _ => receipts.remove(&receipt.offset),
             };
+            let lock = Duration::from_millis(lease_ms);
+            are_late.push(previous.is_some_and(|(_, since)| since.elapsed() >= lock));
         }
         async move {
             let outcomes = queue
                 .settle(&settlements?)
                 .await
                 .map_err(|error| (read_code(&error), error.message))?;
-            if outcomes.contains(&SettleOutcome::LeaseLost) { Err(not_acquired()) } else { Ok(()) }
+            // While the lock lasts, a finished record means that the relay has repeated this call.
+            // After that, another member or the delivery limit has finished it.
+            let is_refused = |(outcome, is_late)| match outcome {
+                SettleOutcome::Applied => false,
+                SettleOutcome::Finished => is_late,
+                _ => true,
+            };
+            if outcomes.into_iter().zip(are_late).any(is_refused) {
+                Err(not_acquired())
+            } else {
+                Ok(())
+            }
         }
     }
 }
