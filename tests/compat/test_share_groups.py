@@ -13,7 +13,7 @@ from harness.clusters import Cluster
 from harness.installed import Installed
 from harness.processes import TIMEOUT_S, Command, run, wait_until
 from harness.rdkafka import Rdkafka, result, to_record
-from harness.records import numbered, varied
+from harness.records import BASE_TIME_MS, Record, numbered, varied
 
 JAVA = Path(__file__).parent / "java"
 SOURCE = JAVA / "share/ShareScenarios.java"
@@ -79,6 +79,44 @@ def test_records_arrive_unchanged_and_return_when_released(
         messages += settle(consumer, 1, AcknowledgeType.REJECT)
         deliveries = [(message.offset(), message.delivery_count()) for message in messages]
         assert deliveries == [(len(records), count) for count in (1, 2, 3)]
+
+
+def test_a_response_stays_within_fetch_max_bytes(rdkafka: Rdkafka, topic: str, group: str) -> None:
+    start_at_earliest(rdkafka, group)
+    sizes = [12_000] + [1_000] * 40
+    records = [Record(0, BASE_TIME_MS, None, b"x" * size, ()) for size in sizes]
+    rdkafka.produce(topic, records, batch_num_messages=1)
+    # librdkafka closes the connection if a response is larger than the last limit.
+    limits = {"message_max_bytes": 10_000, "fetch_max_bytes": 10_000}
+    with share_consumer(
+        rdkafka.bootstrap, group, topic, **limits, receive_message_max_bytes=15_000
+    ) as consumer:
+        messages = settle(consumer, len(records), AcknowledgeType.ACCEPT)
+    assert [(len(it.value()), it.delivery_count()) for it in messages] == [(it, 1) for it in sizes]
+
+
+@pytest.mark.tidelog_only
+def test_batch_headers_count_against_fetch_max_bytes(
+    rdkafka: Rdkafka, topic: str, group: str
+) -> None:
+    start_at_earliest(rdkafka, group)
+    rdkafka.produce(topic, numbered(200))
+    with share_consumer(rdkafka.bootstrap, group, topic) as consumer:
+        messages = wait_until(lambda: list(consumer.poll(0.1)), "the records")
+        assert len(messages) == 200
+        # Each record that remains needs a batch of its own.
+        for it in messages:
+            consumer.acknowledge(
+                it, AcknowledgeType.ACCEPT if it.offset() % 2 else AcknowledgeType.RELEASE
+            )
+        assert not any(consumer.commit_sync(TIMEOUT_S).values())
+    limits = {"message_max_bytes": 2_000, "fetch_max_bytes": 2_000}
+    with share_consumer(
+        rdkafka.bootstrap, group, topic, **limits, receive_message_max_bytes=2_700
+    ) as consumer:
+        messages = settle(consumer, 100, AcknowledgeType.ACCEPT)
+    deliveries = [(it.offset(), it.delivery_count()) for it in messages]
+    assert deliveries == [(offset, 2) for offset in range(0, 200, 2)]
 
 
 @pytest.mark.slow

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_core::auth::Operation;
 use tidelog_core::queues::share_groups::ShareGroup;
-use tidelog_core::queues::{QueueHandle, ReceiveOptions};
+use tidelog_core::queues::{Action, QueueHandle, ReceiveOptions};
 use tidelog_core::{Error, limits};
 use tidelog_kafka::messages::share_acknowledge::{
     self, AcknowledgeTopic, ShareAcknowledgeTopicResponse,
@@ -192,30 +192,46 @@ async fn fetch(
     }
     let mut options = ReceiveOptions::default();
     options.records_max = (request.max_records as usize).min(RECORDS_PER_CALL_MAX);
+    let bytes_max = request.max_bytes.max(0) as usize;
+    options.bytes_max = Some(bytes_max);
     options.wait =
         Duration::from_millis(request.max_wait_ms.max(0) as u64).min(limits::FETCH_WAIT_MAX);
     match QueueHandle::receive_any(&sources, options).await {
         Ok(Some((index, deliveries))) => {
-            session.acquire(
-                keys[index],
-                &sources[index].0,
-                deliveries.iter().filter_map(|it| it.receipt),
-            );
+            let queue = &sources[index].0;
+            let (records, count) = encode(&deliveries, bytes_max);
+            let (acquired, excess) = deliveries.split_at(count);
+            session.acquire(keys[index], queue, acquired.iter().filter_map(|it| it.receipt));
+            give_back(queue, excess).await;
             let data = partitions.entry(keys[index]).or_default();
-            (data.records, data.acquired_records) =
-                (encode(&deliveries), acquired_ranges(&deliveries));
+            data.records = records;
+            data.acquired_records = acquired_ranges(acquired);
         }
         Ok(None) => {}
         Err(error) => keys.into_iter().for_each(|key| fail(key, error.clone())),
     }
 }
 
+/// Returns records without counting a delivery. If this fails, their locks expire.
+async fn give_back(queue: &QueueHandle, deliveries: &[QueueDelivery]) {
+    let receipts = deliveries.iter().filter_map(|delivery| delivery.receipt);
+    let settlements: Vec<_> = receipts.map(|receipt| (receipt, Action::Return)).collect();
+    if !settlements.is_empty() {
+        drop(queue.settle(&settlements).await);
+    }
+}
+
 /// Builds batches of exactly the acquired records, so that a client never decodes those of others.
-fn encode(deliveries: &[QueueDelivery]) -> Records {
+/// Also returns how many deliveries fit into `bytes_max`. The first one always does.
+///
+/// The leader has applied the limit to the records alone, but each gap between their offsets costs
+/// a batch header.
+fn encode(deliveries: &[QueueDelivery], bytes_max: usize) -> (Records, usize) {
     let mut batches: Vec<(i64, Builder)> = Vec::new();
-    for (offset, record) in
-        deliveries.iter().filter_map(|it| Some((offset(it), it.record.as_ref()?)))
-    {
+    let (mut bytes, mut count) = (0, deliveries.len());
+    for (index, delivery) in deliveries.iter().enumerate() {
+        let Some(record) = &delivery.record else { continue };
+        let offset = offset(delivery);
         let headers: Vec<_> =
             record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect();
         let timestamp = Timestamp(record.time_ms.unwrap_or_default());
@@ -228,7 +244,15 @@ fn encode(deliveries: &[QueueDelivery]) -> Records {
         let continues = |(base, batch): &(i64, Builder)| {
             base + i64::from(batch.count()) == offset && batch.may_hold(&new)
         };
-        if !batches.last().is_some_and(continues) {
+        let open = batches.last().filter(|last| continues(last));
+        bytes += open.map_or_else(
+            || Builder::new().bytes_with(&new),
+            |(_, batch)| batch.bytes_with(&new) - batch.bytes(),
+        );
+        if bytes > bytes_max && !batches.is_empty() {
+            count = index;
+            break;
+        } else if open.is_none() {
             batches.push((offset, Builder::new()));
         }
         let (_, batch) = batches.last_mut().expect("a batch was added");
@@ -238,7 +262,7 @@ fn encode(deliveries: &[QueueDelivery]) -> Records {
         let bytes = batch.finish(Codec::None, None).expect("the batch has a record");
         SharedBatch::new(bytes, Offset(base.unsigned_abs()), -1).into_parts()
     });
-    Records(parts.collect())
+    (Records(parts.collect()), count)
 }
 
 fn acquired_ranges(deliveries: &[QueueDelivery]) -> Vec<AcquiredRecords> {

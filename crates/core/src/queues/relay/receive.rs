@@ -27,6 +27,8 @@ const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ReceiveOptions {
     /// The most records. 0 means 1.
     pub records_max: usize,
+    /// The most bytes of records, unless the first record is larger. The broker has its own limit.
+    pub bytes_max: Option<usize>,
     /// How long to wait for a record.
     pub wait: Duration,
     /// How long the leases last. The default is the queue's setting.
@@ -110,7 +112,8 @@ async fn lease(
     deadline: Instant,
 ) -> Result<Vec<QueueDelivery>, Error> {
     let id = options.attempt.unwrap_or_else(|| (target.core.env.node.entropy)());
-    let room = target.core.fetched.reserve_up_to(RESPONSE_BYTES_MAX, RESPONSE_BYTES_MIN).bytes();
+    let wanted = options.bytes_max.unwrap_or(usize::MAX).min(RESPONSE_BYTES_MAX);
+    let room = target.core.fetched.reserve_up_to(wanted, RESPONSE_BYTES_MIN).bytes();
     let request = LeaseOperation {
         lease: id,
         max_records: options.records_max.max(1) as u32,
