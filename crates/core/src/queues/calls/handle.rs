@@ -18,7 +18,7 @@ use tracing::info;
 use super::{Access, Queues, Response};
 use crate::config::AuthorizationMode;
 use crate::queues::relay::publisher::publish;
-use crate::queues::relay::receive::receive;
+use crate::queues::relay::receive::{outdated, receive};
 use crate::queues::relay::{Target, incoming, settle};
 use crate::queues::{Action, Queue, ReceiveOptions, SettleOutcome};
 use crate::request::{at_most, invalid};
@@ -261,11 +261,21 @@ impl QueueHandle {
     /// Like [`QueueHandle::receive`], for a caller that is counted elsewhere.
     pub(super) async fn receive_unlimited(
         &self,
-        options: ReceiveOptions,
+        mut options: ReceiveOptions,
     ) -> Result<Vec<QueueDelivery>, Error> {
-        let received =
-            self.receive_from(&self.targets(), options, || self.authorize(Access::Work)).await?;
-        Ok(received.map(|(_, deliveries)| deliveries).unwrap_or_default())
+        let started = Instant::now();
+        let wait = options.wait;
+        loop {
+            let targets = self.targets();
+            let receive = self.receive_from(&targets, options, || self.authorize(Access::Work));
+            tokio::select! {
+                biased;
+                received = receive => {
+                    return Ok(received?.map(|(_, deliveries)| deliveries).unwrap_or_default());
+                }
+                () = outdated(&targets) => options.wait = wait.saturating_sub(started.elapsed()),
+            }
+        }
     }
 
     async fn receive_from(

@@ -1,13 +1,16 @@
 //! Leases records from whichever partition has some.
 
+use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use prost::Message;
 use tidelog_proto::v1::dispatch_request::Operation;
 use tidelog_proto::v1::{LeaseOperation, QueueDelivery, Receipt, Record};
+use tidelog_state::metadata::Machine;
 use tidelog_types::Offset;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{ATTEMPT_TIMEOUT, Target, malformed};
 use crate::{Error, limits};
@@ -20,6 +23,10 @@ const RESPONSE_BYTES_MIN: usize = 16 << 10;
 
 /// How long a call waits for one partition while others may have records.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a call continues after its topic has got more partitions. A lease that is being
+/// committed should arrive: if it were returned, later records could overtake its records.
+const RESTART_DELAY: Duration = Duration::from_millis(250);
 
 /// What a worker asks for. By default, that is one record without waiting.
 #[derive(Clone, Copy, Debug, Default)]
@@ -72,6 +79,17 @@ pub(crate) async fn receive(
             _ => return Ok(None),
         }
     }
+}
+
+/// Completes when a call to `targets`, which were all partitions of a queue, should start again
+/// because partitions were added.
+pub(crate) async fn outdated(targets: &[Target]) {
+    let Some(Target { cluster, queue, .. }) = targets.first() else { return pending().await };
+    let has_more = |machine: &Arc<Machine>| {
+        machine.topic(queue.topic).is_some_and(|topic| topic.partitions.len() > targets.len())
+    };
+    let is_stopping = cluster.machine_changes().wait_for(has_more).await.is_err();
+    if is_stopping { pending().await } else { sleep(RESTART_DELAY).await }
 }
 
 /// Waits until one of the targets has a record that could be leased. Fails if none has, and one did
