@@ -46,3 +46,12 @@ def test_a_share_group_covers_an_added_partition(cluster, operator, rdkafka, top
         send_to_new_partition(operator, rdkafka, topic)
         (message,) = wait_until(lambda: list(consumer.poll(0.2)), "the record", timeout=20)
         assert (message.partition(), message.value()) == (1, b"new")
+
+
+@pytest.mark.slow
+def test_only_the_active_consumer_gets_an_added_partition(operator, rdkafka, channel, name):
+    channel.queue_declare(name, durable=True, arguments={"x-single-active-consumer": True})
+    active, *standbys = (Inbox(channel, name, auto_ack=True) for _ in range(6))
+    send_to_new_partition(operator, rdkafka, name)
+    wait_until(lambda: any(inbox.poll() for inbox in [active, *standbys]), "the record")
+    assert [message.body for message in active.messages] == [b"new"]

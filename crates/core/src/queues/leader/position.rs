@@ -35,6 +35,11 @@ impl Context {
         replay.time = queue.created;
         let mut backlog = Backlog::start(queue, boundary.start());
         backlog.restart(boundary, replay);
+        if is_new_partition {
+            // The queue may have consumers already. Wait for them as after a failover, or the first
+            // to arrive would become this partition's single active consumer.
+            backlog.note_consumer();
+        }
         Ok(backlog)
     }
 
