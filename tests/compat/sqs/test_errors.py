@@ -10,7 +10,7 @@ from harness.clusters import Tidelog
 from harness.processes import TIMEOUT_S
 from harness.rdkafka import unique
 
-from .clients import Queue, bodies, fails
+from .clients import Queue, bodies, connect, fails
 
 pytestmark = pytest.mark.tidelog_only
 
@@ -73,6 +73,9 @@ def fifo(sqs: Any) -> Queue:
         ("receive_message", {"VisibilityTimeout": 43_201}, INVALID),
         ("delete_message", {"ReceiptHandle": "0-0-0-0"}, "ReceiptHandleIsInvalid"),
         ("change_message_visibility", {"ReceiptHandle": "x"}, "MissingParameter"),
+        ("set_queue_attributes", {}, "MissingParameter"),
+        ("tag_queue", {}, "MissingParameter"),
+        ("untag_queue", {}, "MissingParameter"),
         ("get_queue_attributes", {"AttributeNames": ["Colour"]}, "InvalidAttributeName"),
         ("set_queue_attributes", attribute("Colour", "red"), "InvalidAttributeName"),
         ("set_queue_attributes", attribute("DelaySeconds", "soon"), "InvalidAttributeValue"),
@@ -122,6 +125,25 @@ def test_fifo_messages_need_their_ids(fifo: Queue) -> None:
         fifo.send("x", MessageGroupId="group", MessageDeduplicationId="id", DelaySeconds=1)
 
 
+def test_unknown_members_are_ignored(cluster: Tidelog) -> None:
+    def extend(params: dict[str, Any], **_: object) -> None:
+        body = json.loads(params["body"])
+        entries = body.get("Entries", [])
+        attributes = [it for entry in entries for it in entry["MessageAttributes"].values()]
+        for structure in (body, *entries, *attributes):
+            structure["Future"] = {"Nested": [1, None]}
+        params["body"] = json.dumps(body).encode()
+
+    sqs = connect(cluster.listeners["sqs"][1])
+    sqs.meta.events.register("before-call.sqs", extend)
+    queue = Queue(sqs)
+    queue.call("send_message_batch", Entries=[{"Id": "a", **message()}])
+    queue.delete(queue.receive()[0])
+    assert queue.counts() == (0, 0, 0)
+    assert sqs.list_queues(QueueNamePrefix=queue.name)["QueueUrls"] == [queue.url]
+    assert sqs.list_message_move_tasks(SourceArn=queue.arn)["Results"] == []
+
+
 def test_odd_urls_name_no_queue(sqs: Any) -> None:
     for url in ("", "/", "http://127.0.0.1/0/\u00e9\0", "x" * 100_000):
         with fails("QueueDoesNotExist"):
@@ -139,8 +161,9 @@ def test_malformed_requests_get_errors(cluster: Tidelog, sqs: Any) -> None:
     assert post(None, b"Action=ListQueues") == (400, UNSUPPORTED)
     assert post("AmazonSQS.Fly", b"{}") == (400, "InvalidAction")
     nested = b'{"MessageAttributes": {"a": {"StringListValues": ' + b"[" * 100_000
-    for body in (b"", b"{", b"null", b"\xff", b'{"MessageBody": 1}', b'{"Colour": 1}', nested):
+    for body in (b"", b"{", b"null", b"\xff", b'{"MessageBody": 1}', nested):
         assert post("AmazonSQS.SendMessage", body) == (400, INVALID), body[:20]
+    assert post("AmazonSQS.SendMessage", b'{"Colour": 1}') == (400, "MissingParameter")
     # Unlike boto3, this client reads the response only if it could write the whole request.
     assert post("AmazonSQS.SendMessage", b" " * 20 * 2**20) == (413, INVALID)
     queue = Queue(sqs)

@@ -27,7 +27,7 @@ const BATCH_MAX: usize = 10;
 
 /// A request for one message, or an entry of a batch.
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct NewMessage {
     #[serde(default)]
     queue_url: String,
@@ -45,7 +45,7 @@ pub(super) struct NewMessage {
 
 /// A request about one received message, or an entry of a batch.
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct Received {
     #[serde(default)]
     queue_url: String,
@@ -56,14 +56,14 @@ pub(super) struct Received {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct Batch<T> {
     queue_url: String,
     entries: Vec<T>,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields, default)]
+#[serde(rename_all = "PascalCase", default)]
 pub(super) struct Receive {
     queue_url: String,
     attribute_names: Vec<String>,

@@ -5,6 +5,8 @@
 //! action. `queues`, `messages` and `move_tasks` have the handlers, `attributes` maps a queue's
 //! attributes to its settings, and `record` maps a message to a record.
 //!
+//! Unknown members of a request are ignored, because newer SDKs add them.
+//!
 //! A message's visibility timeout is a lease without a connection, and its receipt handle names
 //! that lease.
 

@@ -39,7 +39,7 @@ struct Task {
 }
 
 #[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct Start {
     source_arn: String,
     destination_arn: Option<String>,
@@ -47,14 +47,14 @@ pub(super) struct Start {
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct List {
     source_arn: String,
     max_results: Option<i64>,
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct Cancel {
     task_handle: String,
 }

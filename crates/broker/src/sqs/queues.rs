@@ -31,35 +31,29 @@ const OPTIONAL: [&str; 5] = [
 ];
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct Named {
     queue_name: String,
     #[serde(default)]
     attributes: Attributes,
     #[serde(default, rename = "tags")]
     tags: Attributes,
-    /// There is only one account.
-    #[serde(rename = "QueueOwnerAWSAccountId")]
-    _account: Option<String>,
 }
 
 /// The parameters of the actions on an existing queue.
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct OnQueue {
     queue_url: String,
-    #[serde(default)]
-    attributes: Attributes,
+    attributes: Option<Attributes>,
     #[serde(default)]
     attribute_names: Vec<String>,
-    #[serde(default)]
-    tags: Attributes,
-    #[serde(default)]
-    tag_keys: Vec<String>,
+    tags: Option<Attributes>,
+    tag_keys: Option<Vec<String>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields, default)]
+#[serde(rename_all = "PascalCase", default)]
 pub(super) struct List {
     queue_url: String,
     queue_name_prefix: String,
@@ -159,7 +153,8 @@ pub(super) async fn get_attributes(cx: &Context, request: OnQueue) -> Result<Val
 pub(super) async fn set_attributes(cx: &Context, request: OnQueue) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Configure).await?;
     let mut settings = queue.queue().settings.clone();
-    apply(cx, &mut settings, &request.attributes).await?;
+    let given = request.attributes.ok_or_else(|| Failure::missing("Attributes"))?;
+    apply(cx, &mut settings, &given).await?;
     configure(&queue, settings).await
 }
 
@@ -175,14 +170,14 @@ pub(super) async fn list_tags(cx: &Context, request: OnQueue) -> Result<Value, F
 pub(super) async fn tag(cx: &Context, request: OnQueue) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Configure).await?;
     let mut settings = queue.queue().settings.clone();
-    add_tags(&mut settings, request.tags);
+    add_tags(&mut settings, request.tags.ok_or_else(|| Failure::missing("Tags"))?);
     configure(&queue, settings).await
 }
 
 pub(super) async fn untag(cx: &Context, request: OnQueue) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Configure).await?;
     let mut settings = queue.queue().settings.clone();
-    for key in request.tag_keys {
+    for key in request.tag_keys.ok_or_else(|| Failure::missing("TagKeys"))? {
         settings.attributes.remove(&format!("{TAG_PREFIX}{key}"));
     }
     configure(&queue, settings).await

@@ -28,7 +28,7 @@ const ATTRIBUTES_MAX: usize = 10;
 
 /// An attribute in a request.
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct WireAttribute {
     data_type: String,
     string_value: Option<String>,
