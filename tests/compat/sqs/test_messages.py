@@ -68,6 +68,22 @@ def test_a_message_keeps_its_body_attributes_and_digests(queue: Queue) -> None:
     assert queue.counts() == (0, 0, 0)
 
 
+def test_the_trace_header_becomes_an_attribute(cluster: Tidelog) -> None:
+    def trace(request: Any, **_: object) -> None:
+        request.headers["X-Amzn-Trace-Id"] = "Root=1-2-3;Sampled=1"
+
+    sqs = connect(cluster.listeners["sqs"][1])
+    sqs.meta.events.register("before-send.sqs", trace)
+    queue = Queue(sqs)
+    assert "MD5OfMessageSystemAttributes" not in queue.send("x" * 2**20)
+    own = {"AWSTraceHeader": {"DataType": "String", "StringValue": "Root=1-4-5"}}
+    entries = [{"Id": it, "MessageBody": it} for it in "ab"]
+    entries[1]["MessageSystemAttributes"] = own
+    queue.call("send_message_batch", Entries=entries)
+    traces = [it["Attributes"].get("AWSTraceHeader") for it in queue.receive(3)]
+    assert traces == ["Root=1-2-3;Sampled=1", "Root=1-2-3;Sampled=1", "Root=1-4-5"]
+
+
 def test_each_entry_of_a_batch_succeeds_or_fails_alone(queue: Queue) -> None:
     def ids(response: dict[str, Any]) -> tuple[list[str], dict[str, str]]:
         assert all(it["SenderFault"] for it in response["Failed"])

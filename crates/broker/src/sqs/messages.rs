@@ -84,7 +84,7 @@ struct Prepared {
 
 pub(super) async fn send(cx: &Context, request: NewMessage) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Send).await?;
-    let prepared = prepare(&queue, request);
+    let prepared = prepare(cx, &queue, request);
     enqueue(&queue, cx.message_ids()?, prepared).await.await
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn send_batch(cx: &Context, request: Batch<NewMessage>) -> Resu
     let queue = cx.open(&request.queue_url, Access::Send).await?;
     let ids = entry_ids(request.entries.iter().map(|entry| &entry.id))?;
     let prepared: Vec<_> =
-        request.entries.into_iter().map(|entry| prepare(&queue, entry)).collect();
+        request.entries.into_iter().map(|entry| prepare(cx, &queue, entry)).collect();
     if prepared.iter().flatten().map(|it| it.bytes as u64).sum::<u64>() > MESSAGE_BYTES_MAX {
         return Err(Failure::new(
             "BatchRequestTooLong",
@@ -216,7 +216,7 @@ async fn enqueue(
     }
 }
 
-fn prepare(queue: &QueueHandle, message: NewMessage) -> Result<Prepared, Failure> {
+fn prepare(cx: &Context, queue: &QueueHandle, message: NewMessage) -> Result<Prepared, Failure> {
     let (settings, body) = (&queue.queue().settings, &message.message_body);
     check_body(body)?;
     let delay = within("DelaySeconds", message.delay_seconds, 0, DELAY_SECONDS_MAX)?;
@@ -246,7 +246,11 @@ fn prepare(queue: &QueueHandle, message: NewMessage) -> Result<Prepared, Failure
     }
     match system.get("AWSTraceHeader") {
         Some(trace) if system.len() == 1 => set_header(&mut record, record::TRACE, trace.clone()),
-        None if system.len() == 0 => {}
+        None if system.len() == 0 => {
+            if let Some(trace) = &cx.trace {
+                set_header(&mut record, record::TRACE, trace.clone());
+            }
+        }
         _ => {
             return Err(Failure::invalid(
                 "the only system attribute of a message is AWSTraceHeader",

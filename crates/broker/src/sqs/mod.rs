@@ -53,6 +53,8 @@ struct Context {
     move_tasks: MoveTasks,
     /// The scheme and the authority by which the client has reached the broker.
     origin: String,
+    /// The header `X-Amzn-Trace-Id`, in which an instrumented SDK sends its trace context.
+    trace: Option<String>,
 }
 
 /// The state of one connection.
@@ -124,6 +126,7 @@ impl Connection {
             queues: session.queues(),
             move_tasks: self.move_tasks.clone(),
             origin: format!("{}://{}", self.scheme, text(HOST.as_str()).unwrap_or("localhost")),
+            trace: text("x-amzn-trace-id").filter(|trace| !trace.is_empty()).map(str::to_owned),
         };
         let handling = dispatch(&cx, action, &body)?;
         // The reservation now stands for the parsed request.
