@@ -125,6 +125,18 @@ def test_fifo_messages_need_their_ids(fifo: Queue) -> None:
         fifo.send("x", MessageGroupId="group", MessageDeduplicationId="id", DelaySeconds=1)
 
 
+@pytest.mark.parametrize("missing", ["MessageGroupId", "MessageDeduplicationId"])
+def test_a_fifo_batch_fails_whole_if_an_entry_lacks_an_id(fifo: Queue, missing: str) -> None:
+    batch = [
+        {"Id": it, "MessageBody": it, "MessageGroupId": "group", "MessageDeduplicationId": it}
+        for it in "abc"
+    ]
+    del batch[1][missing]
+    with fails(INVALID, f"entry b needs a {missing}"):
+        fifo.call("send_message_batch", Entries=batch)
+    assert fifo.counts() == (0, 0, 0)
+
+
 def test_unknown_members_are_ignored(cluster: Tidelog) -> None:
     def extend(params: dict[str, Any], **_: object) -> None:
         body = json.loads(params["body"])

@@ -91,6 +91,7 @@ pub(super) async fn send(cx: &Context, request: NewMessage) -> Result<Value, Fai
 pub(super) async fn send_batch(cx: &Context, request: Batch<NewMessage>) -> Result<Value, Failure> {
     let queue = cx.open(&request.queue_url, Access::Send).await?;
     let ids = entry_ids(request.entries.iter().map(|entry| &entry.id))?;
+    request.entries.iter().try_for_each(|entry| check_fifo_entry(&queue, entry))?;
     let prepared: Vec<_> =
         request.entries.into_iter().map(|entry| prepare(cx, &queue, entry)).collect();
     if prepared.iter().flatten().map(|it| it.bytes as u64).sum::<u64>() > MESSAGE_BYTES_MAX {
@@ -267,6 +268,20 @@ fn prepare(cx: &Context, queue: &QueueHandle, message: NewMessage) -> Result<Pre
     own.add_to(&mut record);
     record.value = Some(message.message_body.into());
     Ok(Prepared { record, bytes, response })
+}
+
+/// As in SQS, an entry that lacks one of a FIFO queue's ids fails its whole batch.
+fn check_fifo_entry(queue: &QueueHandle, entry: &NewMessage) -> Result<(), Failure> {
+    let settings = &queue.queue().settings;
+    let has_id = entry.message_deduplication_id.is_some()
+        || stored(settings, "ContentBasedDeduplication") == "true";
+    let needed = match (&entry.message_group_id, has_id) {
+        _ if !settings.ordered => return Ok(()),
+        (Some(_), true) => return Ok(()),
+        (Some(_), false) => "a MessageDeduplicationId, or the queue ContentBasedDeduplication",
+        (None, _) => "a MessageGroupId",
+    };
+    Err(Failure::invalid(format!("entry {} needs {needed}; no entry was sent", entry.id)))
 }
 
 /// Sets the record's key, and for a FIFO queue its id.
