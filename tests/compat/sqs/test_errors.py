@@ -58,7 +58,16 @@ def fifo(sqs: Any) -> Queue:
         ("send_message", {"MessageBody": "x", "MessageDeduplicationId": "id"}, INVALID),
         ("send_message", message("with space"), INVALID),
         ("send_message", message("tidelog-deliver-at"), INVALID),
-        ("send_message", message(DataType="Number"), INVALID),
+        *[
+            ("send_message", message(it), INVALID)
+            for it in (".a", "a.", "a..b", "aWs.a", "Amazon.a")
+        ],
+        ("send_message", message(StringValue="\0"), INVALID),
+        ("send_message", message(DataType="String.".ljust(257, "x")), INVALID),
+        *[
+            ("send_message", message(DataType="Number", StringValue=it), INVALID)
+            for it in ("text", "NaN", "inf", ".", "1" * 39, "1e127", "-1e-129", "1e-999")
+        ],
         ("send_message", message(DataType="Date"), INVALID),
         ("send_message", message(StringValue=""), INVALID),
         ("send_message", message(StringListValues=["a"]), INVALID),
@@ -79,7 +88,7 @@ def fifo(sqs: Any) -> Queue:
         ("get_queue_attributes", {"AttributeNames": ["Colour"]}, "InvalidAttributeName"),
         ("set_queue_attributes", attribute("Colour", "red"), "InvalidAttributeName"),
         ("set_queue_attributes", attribute("DelaySeconds", "soon"), "InvalidAttributeValue"),
-        ("set_queue_attributes", attribute("FifoQueue", "true"), "InvalidAttributeValue"),
+        ("set_queue_attributes", attribute("FifoQueue", "true"), "InvalidAttributeName"),
         ("set_queue_attributes", attribute("RedrivePolicy", "{"), INVALID),
         ("set_queue_attributes", policy("arn:aws:sqs:us-east-1:0:missing"), INVALID),
         ("set_queue_attributes", policy("arn:aws:sns:us-east-1:0:topic"), INVALID),
@@ -107,13 +116,36 @@ def test_bad_queues_are_not_created(sqs: Any, fifo: Queue) -> None:
     for bad in (f"{name}.jobs", f"{name} jobs", name.ljust(81, "x"), f"{name}.fifo"):
         with fails(INVALID):
             Queue(sqs, bad)
-    with fails("InvalidAttributeValue", ".fifo"):
+    with fails(INVALID, ".fifo"):
         Queue(sqs, name, FifoQueue="true")
     with fails(INVALID, "both be FIFO"):
         Queue(sqs, name, RedrivePolicy=fifo.as_target(1))
     assert "QueueUrls" not in sqs.list_queues(QueueNamePrefix=name)
     with fails(INVALID, "its own dead-letter queue"):
         fifo.call("set_queue_attributes", **policy(fifo.arn))
+
+
+def test_values_at_the_limits_are_accepted(sqs: Any) -> None:
+    queue = Queue(sqs)
+    for number in ("0", "-0.00", "9" * 38, "1" + "0" * 60, "1e126", "-1E-128", "+.5"):
+        queue.call("send_message", **message("AWSome.a", DataType="Number", StringValue=number))
+    assert queue.counts() == (7, 0, 0)
+
+
+def test_fifo_parameters_are_checked(sqs: Any, fifo: Queue) -> None:
+    for name, value in [("FifoQueue", "false"), ("FifoThroughputLimit", "perMessageGroupId")]:
+        with fails("InvalidAttributeValue", name):
+            fifo.call("set_queue_attributes", **attribute(name, value))
+    both = {"FifoThroughputLimit": "perMessageGroupId", "DeduplicationScope": "messageGroup"}
+    assert Queue(sqs, FifoQueue="true", **both).attributes().items() >= both.items()
+    with fails(INVALID, "ReceiveRequestAttemptId"):
+        fifo.poll(ReceiveRequestAttemptId="x" * 129)
+
+
+def test_a_missing_source_of_a_move_task_has_status_404(sqs: Any, queue: Queue) -> None:
+    with pytest.raises(sqs.exceptions.ResourceNotFoundException) as caught:
+        sqs.start_message_move_task(SourceArn=f"{queue.arn}-missing")
+    assert caught.value.response["ResponseMetadata"]["HTTPStatusCode"] == 404
 
 
 def test_fifo_messages_need_their_ids(fifo: Queue) -> None:

@@ -94,8 +94,15 @@ pub(super) fn apply(settings: &mut QueueSettings, attributes: &Attributes) -> Re
                 None
             }
             "FifoQueue" if value.eq_ignore_ascii_case(&settings.ordered.to_string()) => None,
-            "FifoQueue" => {
-                return Err(wrong("true exactly if the queue's name ends with .fifo".to_owned()));
+            "FifoQueue" if settings.ordered => {
+                return Err(wrong("true: a queue's type cannot change".to_owned()));
+            }
+            "FifoQueue"
+            | "ContentBasedDeduplication"
+            | "DeduplicationScope"
+            | "FifoThroughputLimit" => {
+                let message = format!("only a FIFO queue has the attribute {name}");
+                return Err(Failure::new("InvalidAttributeName", message));
             }
             name if UNSUPPORTED.contains(&name) && ["", "false"].contains(&&**value) => None,
             name if UNSUPPORTED.contains(&name) => {
@@ -104,6 +111,15 @@ pub(super) fn apply(settings: &mut QueueSettings, attributes: &Attributes) -> Re
             _ => return Err(unknown(name)),
         };
         settings.attributes.extend(to_store.map(|value| (format!("sqs.{name}"), value)));
+    }
+    let changes_throughput = attributes.contains_key("FifoThroughputLimit")
+        || attributes.contains_key("DeduplicationScope");
+    if changes_throughput
+        && stored(settings, "FifoThroughputLimit") == "perMessageGroupId"
+        && stored(settings, "DeduplicationScope") != "messageGroup"
+    {
+        let message = "FifoThroughputLimit perMessageGroupId needs DeduplicationScope messageGroup";
+        return Err(Failure::new("InvalidAttributeValue", message));
     }
     Ok(())
 }

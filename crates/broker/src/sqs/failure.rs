@@ -26,6 +26,11 @@ impl Failure {
         Self::new("MissingParameter", format!("the request has no {parameter}"))
     }
 
+    /// A move task, or one of its queues, does not exist.
+    pub(super) fn not_found(message: impl Into<String>) -> Self {
+        Self { status: StatusCode::NOT_FOUND, ..Self::new("ResourceNotFoundException", message) }
+    }
+
     pub(super) fn unsupported(feature: &str) -> Self {
         Self::new("UnsupportedOperation", format!("Tidelog does not support {feature}"))
     }

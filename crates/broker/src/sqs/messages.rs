@@ -119,7 +119,9 @@ pub(super) async fn receive(cx: &Context, request: Receive) -> Result<Value, Fai
             .unwrap_or(1) as usize;
     options.lease_ms = visibility_ms(request.visibility_timeout)?;
     options.key_runs = true;
-    let attempt = request.receive_request_attempt_id.filter(|_| settings.ordered);
+    let attempt =
+        request.receive_request_attempt_id.filter(|id| settings.ordered && !id.is_empty());
+    check_id("ReceiveRequestAttemptId", attempt.as_deref())?;
     options.attempt = attempt.map(|id| {
         u64::from_be_bytes(*TokenHash::of(&id).0.first_chunk().expect("a hash has 32 bytes"))
     });
@@ -288,15 +290,8 @@ fn check_fifo_entry(queue: &QueueHandle, entry: &NewMessage) -> Result<(), Failu
 fn address(queue: &QueueHandle, message: &NewMessage, record: &mut Record) -> Result<(), Failure> {
     let (settings, group, given) =
         (&queue.queue().settings, &message.message_group_id, &message.message_deduplication_id);
-    let is_valid = |id: &String| {
-        (1..=128).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic())
-    };
-    if !group.iter().chain(given).all(is_valid) {
-        return Err(Failure::invalid(
-            "a MessageGroupId or MessageDeduplicationId has 1 to 128 letters, digits \
-             or punctuation marks",
-        ));
-    }
+    check_id("MessageGroupId", group.as_deref())?;
+    check_id("MessageDeduplicationId", given.as_deref())?;
     record.key = group.clone().map(Into::into);
     let group = match (group, settings.ordered) {
         (Some(group), true) => group,
@@ -326,10 +321,20 @@ fn address(queue: &QueueHandle, message: &NewMessage, record: &mut Record) -> Re
     Ok(())
 }
 
-/// SQS allows the characters of XML.
+/// Checks a message group id, a deduplication id, or the id of a receive attempt.
+fn check_id(parameter: &str, id: Option<&str>) -> Result<(), Failure> {
+    let is_valid =
+        |id: &str| (1..=128).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic());
+    if id.is_none_or(is_valid) {
+        return Ok(());
+    }
+    Err(Failure::invalid(format!(
+        "a {parameter} has 1 to 128 letters, digits or punctuation marks"
+    )))
+}
+
 fn check_body(body: &str) -> Result<(), Failure> {
-    let is_allowed = |c: char| matches!(c, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
-    match body.chars().find(|c| !is_allowed(*c)) {
+    match body.chars().find(|c| !record::is_allowed(*c)) {
         Some(c) => Err(Failure::new(
             "InvalidMessageContents",
             format!("the body has the character {}", c.escape_unicode()),

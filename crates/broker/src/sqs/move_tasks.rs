@@ -103,12 +103,7 @@ pub(super) async fn list(cx: &Context, request: List) -> Result<Value, Failure> 
 }
 
 pub(super) async fn cancel(cx: &Context, request: Cancel) -> Result<Value, Failure> {
-    let missing = || {
-        Failure::new(
-            "ResourceNotFoundException",
-            "this broker has no running task with that handle",
-        )
-    };
+    let missing = || Failure::not_found("this broker has no running task with that handle");
     let source = cx.move_tasks.update(&request.task_handle, |task| task.request.source_arn.clone());
     open(cx, &source.ok_or_else(missing)?, Access::Work).await?;
     let moved = cx.move_tasks.update(&request.task_handle, |task| {
@@ -120,7 +115,7 @@ pub(super) async fn cancel(cx: &Context, request: Cancel) -> Result<Value, Failu
 
 async fn open(cx: &Context, arn: &str, access: Access) -> Result<QueueHandle, Failure> {
     cx.open(name_in_arn(arn)?, access).await.map_err(|failure| match failure.kind {
-        "QueueDoesNotExist" => Failure { kind: "ResourceNotFoundException", ..failure },
+        "QueueDoesNotExist" => Failure::not_found(failure.message),
         _ => failure,
     })
 }

@@ -70,9 +70,10 @@ pub(super) async fn create(cx: &Context, request: Named) -> Result<Value, Failur
         ));
     }
     let is_fifo = stem != name;
-    if is_fifo && !request.attributes.contains_key("FifoQueue") {
+    let fifo_attribute = request.attributes.get("FifoQueue");
+    if is_fifo != fifo_attribute.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
         return Err(Failure::invalid(
-            "a queue whose name ends with .fifo needs the attribute FifoQueue",
+            "the attribute FifoQueue must be true exactly if the queue's name ends with .fifo",
         ));
     }
     let mut settings = attributes::defaults(is_fifo);

@@ -26,6 +26,12 @@ const RESERVED_PREFIXES: [&str; 4] = ["amqp.", "dlq.", "sqs.", "tidelog-"];
 
 const ATTRIBUTES_MAX: usize = 10;
 
+/// The longest name of an attribute, and of its type.
+const NAME_BYTES_MAX: usize = 256;
+
+/// The most significant digits of a `Number`.
+const DIGITS_MAX: usize = 38;
+
 /// An attribute in a request.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -55,13 +61,7 @@ impl Attributes {
             let wrong = |problem: &str| {
                 Failure::invalid(format!("attribute {:?} {problem}", format!("{name:.256}")))
             };
-            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-            if !(1..=256).contains(&name.len())
-                || !name.bytes().all(is_allowed)
-                || is_reserved(&name)
-            {
-                return Err(wrong("has an invalid or reserved name"));
-            }
+            check_name(&name).map_err(wrong)?;
             let value = attribute.value().map_err(wrong)?;
             Ok((name, (attribute.data_type, value)))
         };
@@ -138,14 +138,19 @@ impl WireAttribute {
     fn value(&self) -> Result<Bytes, &'static str> {
         if !self.string_list_values.is_empty() || !self.binary_list_values.is_empty() {
             return Err("has a list, which is not supported");
+        } else if self.data_type.len() > NAME_BYTES_MAX || !self.data_type.chars().all(is_allowed) {
+            return Err("has a type that is longer than 256 bytes, or has an invalid character");
         }
         let text = self.string_value.as_deref().unwrap_or_default();
         let value = match self.data_type.split('.').next() {
             Some("Binary") => BASE64
                 .decode(self.binary_value.as_deref().unwrap_or_default())
                 .map_err(|_| "is not base64")?,
-            Some("Number") if !text.parse::<f64>().is_ok_and(f64::is_finite) => {
-                return Err("is not a number");
+            Some("Number") if !is_number(text) => {
+                return Err("is not a number with at most 38 digits, from 1e-128 to 1e126");
+            }
+            Some("String") if !text.chars().all(is_allowed) => {
+                return Err("has a character that SQS does not allow");
             }
             Some("String" | "Number") => text.into(),
             _ => return Err("must have the type String, Number or Binary"),
@@ -272,6 +277,36 @@ pub(super) fn sequence_number(offset: i64) -> String {
 fn selects(pattern: &str, name: &str) -> bool {
     let prefix = pattern.strip_suffix(".*").or_else(|| pattern.strip_suffix('*'));
     pattern == "All" || prefix.map_or(pattern == name, |prefix| name.starts_with(prefix))
+}
+
+/// SQS allows the characters of XML in bodies and attributes.
+pub(super) const fn is_allowed(character: char) -> bool {
+    matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
+}
+
+fn check_name(name: &str) -> Result<(), &'static str> {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let is_amazons = |(first, _): (&str, &str)| {
+        first.eq_ignore_ascii_case("aws") || first.eq_ignore_ascii_case("amazon")
+    };
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_valid) {
+        Err("needs a name of 1 to 256 letters, digits, hyphens, underscores or periods")
+    } else if name.split('.').any(str::is_empty) {
+        Err("has a name with a period at its start, at its end, or after another period")
+    } else if is_reserved(name) || name.split_once('.').is_some_and(is_amazons) {
+        Err("has a name with a reserved prefix")
+    } else {
+        Ok(())
+    }
+}
+
+fn is_number(text: &str) -> bool {
+    let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
+    let significant = mantissa.trim_matches(['+', '-', '.', '0']);
+    let digits = significant.bytes().filter(u8::is_ascii_digit).count();
+    let is_in_range =
+        |number: f64| significant.is_empty() || (1e-128..=1e126).contains(&number.abs());
+    digits <= DIGITS_MAX && text.parse().is_ok_and(is_in_range)
 }
 
 fn is_binary(kind: &str) -> bool {
