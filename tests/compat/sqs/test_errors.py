@@ -16,6 +16,8 @@ pytestmark = pytest.mark.tidelog_only
 
 INVALID = "InvalidParameterValue"
 UNSUPPORTED = "UnsupportedOperation"
+KEY_REUSE = "KmsDataKeyReusePeriodSeconds"
+DENY_ALL = '{"redrivePermission": "denyAll"}'
 
 
 def message(name: str = "a", **attribute: object) -> dict[str, object]:
@@ -29,6 +31,11 @@ def entries(*ids: str, body: str = "x") -> dict[str, object]:
 
 def attribute(name: str, value: str) -> dict[str, object]:
     return {"Attributes": {name: value}}
+
+
+def access(*effects: str) -> dict[str, object]:
+    statements = [{"Effect": it, "Principal": "*", "Action": "sqs:*"} for it in effects]
+    return attribute("Policy", json.dumps({"Statement": statements}))
 
 
 def policy(target: str, count: int = 1) -> dict[str, object]:
@@ -93,10 +100,16 @@ def fifo(sqs: Any) -> Queue:
         ("set_queue_attributes", policy("arn:aws:sqs:us-east-1:0:missing"), INVALID),
         ("set_queue_attributes", policy("arn:aws:sns:us-east-1:0:topic"), INVALID),
         ("tag_queue", {"Tags": {"large": "x" * 1_000_000}}, INVALID),
-        ("set_queue_attributes", attribute("Policy", '{"Statement": []}'), UNSUPPORTED),
+        ("set_queue_attributes", access("Allow", "Deny"), UNSUPPORTED),
+        ("set_queue_attributes", access("Permit"), "InvalidAttributeValue"),
+        ("set_queue_attributes", access(*["Allow"] * 1_000), "InvalidAttributeValue"),
+        ("set_queue_attributes", attribute("Policy", "false"), "InvalidAttributeValue"),
+        ("set_queue_attributes", attribute("RedriveAllowPolicy", DENY_ALL), UNSUPPORTED),
+        ("set_queue_attributes", attribute("KmsMasterKeyId", "false"), UNSUPPORTED),
+        ("set_queue_attributes", attribute("SqsManagedSseEnabled", "no"), "InvalidAttributeValue"),
         ("set_queue_attributes", attribute("RedriveAllowPolicy", "{}"), UNSUPPORTED),
         ("set_queue_attributes", attribute("KmsMasterKeyId", "key"), UNSUPPORTED),
-        ("set_queue_attributes", attribute("KmsDataKeyReusePeriodSeconds", "60"), UNSUPPORTED),
+        ("set_queue_attributes", attribute(KEY_REUSE, "59"), "InvalidAttributeValue"),
         ("set_queue_attributes", attribute("SqsManagedSseEnabled", "true"), UNSUPPORTED),
         ("add_permission", {"Label": "a", "AWSAccountIds": ["0"], "Actions": ["*"]}, UNSUPPORTED),
         ("remove_permission", {"Label": "a"}, UNSUPPORTED),

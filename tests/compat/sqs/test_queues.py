@@ -64,6 +64,23 @@ def test_attributes_and_tags_are_stored(sqs: Any) -> None:
     assert sqs.list_queue_tags(QueueUrl=url)["Tags"] == {"b": "3", "c": ""}
 
 
+def test_harmless_policies_and_encryption_attributes_are_stored(sqs: Any) -> None:
+    policy = {"Statement": {"Effect": "Allow", "Principal": "*", "Action": "sqs:SendMessage"}}
+    given = {
+        "Policy": json.dumps(policy, indent=2),
+        "RedriveAllowPolicy": '{"redrivePermission":"allowAll"}',
+        "KmsDataKeyReusePeriodSeconds": "300",
+        "SqsManagedSseEnabled": "false",
+    }
+    queue = Queue(sqs, KmsMasterKeyId="", **given)
+    assert Queue(sqs, queue.name, **given).url == queue.url
+    read = queue.call("get_queue_attributes", AttributeNames=[*given, "KmsMasterKeyId"])
+    assert json.loads(read["Attributes"]["Policy"]) == policy
+    assert read["Attributes"] | {"Policy": given["Policy"]} == given
+    queue.call("set_queue_attributes", Attributes={"Policy": ""})
+    assert "Policy" not in queue.attributes()
+
+
 def test_purge_spares_only_messages_in_flight(queue: Queue) -> None:
     for delay in (0, 0, 900):
         queue.send("old", DelaySeconds=delay)

@@ -178,3 +178,10 @@ def test_moving_messages_needs_write_on_the_target(
     with fails("AccessDenied"):
         new_client(secured)[1].cancel_message_move_task(TaskHandle=task)
     client.cancel_message_move_task(TaskHandle=task)
+
+
+def test_a_policy_cannot_replace_acls(sqs: Any) -> None:
+    policy = '{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "sqs:*"}]}'
+    with fails("UnsupportedOperation", "would grant nothing"):
+        Queue(sqs, Policy=policy)
+    assert Queue(sqs, Policy='{"Statement": []}').attributes()["Policy"] == '{"Statement":[]}'

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tidelog_core::config::AuthorizationMode;
 use tidelog_core::queues::{DeadLetterTarget, QueueSettings};
 
 use super::failure::Failure;
-use super::{arn, name_in_arn};
+use super::{arn, name_in_arn, protection};
 
 pub(super) type Attributes = BTreeMap<String, String>;
 
@@ -30,15 +31,6 @@ const STORED: [(&str, &str); 6] = [
     ("FifoThroughputLimit", "perQueue"),
 ];
 
-/// The attributes of features that Tidelog lacks. They can be read, and are then absent.
-pub(super) const UNSUPPORTED: [&str; 5] = [
-    "Policy",
-    "RedriveAllowPolicy",
-    "KmsMasterKeyId",
-    "KmsDataKeyReusePeriodSeconds",
-    "SqsManagedSseEnabled",
-];
-
 pub(super) fn defaults(is_fifo: bool) -> QueueSettings {
     let mut settings = QueueSettings::default();
     (settings.ttl_ms, settings.discards_expired) = (Some(RETENTION_MS_DEFAULT), true);
@@ -46,7 +38,8 @@ pub(super) fn defaults(is_fifo: bool) -> QueueSettings {
     settings
 }
 
-/// The value of an attribute in [`STORED`].
+/// The value of an attribute that only this front end knows. It is empty if the attribute is not
+/// set and has no default in [`STORED`].
 pub(super) fn stored<'a>(settings: &'a QueueSettings, name: &str) -> &'a str {
     let default = || STORED.iter().find(|(it, _)| *it == name).map_or("", |(_, default)| default);
     settings.attributes.get(&format!("sqs.{name}")).map_or_else(default, String::as_str)
@@ -56,7 +49,11 @@ pub(super) fn stored_number(settings: &QueueSettings, name: &str) -> u64 {
     stored(settings, name).parse().unwrap_or_default()
 }
 
-pub(super) fn apply(settings: &mut QueueSettings, attributes: &Attributes) -> Result<(), Failure> {
+pub(super) fn apply(
+    settings: &mut QueueSettings,
+    attributes: &Attributes,
+    authorization: AuthorizationMode,
+) -> Result<(), Failure> {
     for (name, value) in attributes {
         let wrong = |allowed: String| {
             Failure::new(
@@ -104,9 +101,19 @@ pub(super) fn apply(settings: &mut QueueSettings, attributes: &Attributes) -> Re
                 let message = format!("only a FIFO queue has the attribute {name}");
                 return Err(Failure::new("InvalidAttributeName", message));
             }
-            name if UNSUPPORTED.contains(&name) && ["", "false"].contains(&&**value) => None,
-            name if UNSUPPORTED.contains(&name) => {
-                return Err(Failure::unsupported(&format!("the attribute {name}")));
+            name if protection::OPTIONAL.contains(&name) && value.is_empty() => {
+                settings.attributes.remove(&format!("sqs.{name}"));
+                None
+            }
+            "Policy" => Some(protection::policy(value, authorization)?),
+            "RedriveAllowPolicy" => Some(protection::redrive_allow_policy(value)?),
+            // Without a key, this has no effect on SQS either.
+            "KmsDataKeyReusePeriodSeconds" => Some(number(60, 86_400)?.to_string()),
+            "SqsManagedSseEnabled" if value.is_empty() || one_of(["true", "false"])? == "false" => {
+                None
+            }
+            "SqsManagedSseEnabled" | "KmsMasterKeyId" => {
+                return Err(protection::refuse_encryption(name));
             }
             _ => return Err(unknown(name)),
         };
@@ -130,6 +137,10 @@ pub(super) fn describe(settings: &QueueSettings) -> Attributes {
     let mut attributes: Attributes =
         own.iter().map(|(name, _)| ((*name).into(), stored(settings, name).into())).collect();
     let mut add = |name: &str, value: String| attributes.insert(name.to_owned(), value);
+    for name in protection::OPTIONAL.into_iter().filter(|name| !stored(settings, name).is_empty()) {
+        add(name, stored(settings, name).to_owned());
+    }
+    add("SqsManagedSseEnabled", false.to_string());
     add("VisibilityTimeout", (settings.lease_ms / 1_000).to_string());
     add(
         "MessageRetentionPeriod",

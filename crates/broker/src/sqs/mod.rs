@@ -3,7 +3,8 @@
 //!
 //! This module reads a request, authenticates its client and passes it to the handler of its
 //! action. `queues`, `messages` and `move_tasks` have the handlers, `attributes` maps a queue's
-//! attributes to its settings, and `record` maps a message to a record.
+//! attributes to its settings, `protection` checks its policies and its encryption, and `record`
+//! maps a message to a record.
 //!
 //! Unknown members of a request are ignored, because newer SDKs add them.
 //!
@@ -15,6 +16,7 @@ mod body;
 mod failure;
 mod messages;
 mod move_tasks;
+mod protection;
 mod queues;
 mod record;
 

@@ -8,7 +8,7 @@ use tidelog_core::queues::{
 
 use super::attributes::{self, Attributes};
 use super::failure::Failure;
-use super::{Context, arn, within};
+use super::{Context, arn, protection, within};
 
 const NAME_BYTES_MAX: usize = 80;
 const LIST_MAX: u64 = 1_000;
@@ -140,7 +140,7 @@ pub(super) async fn get_attributes(cx: &Context, request: OnQueue) -> Result<Val
         );
     }
     let is_known = |name: &str| {
-        name == "All" || OPTIONAL.contains(&name) || attributes::UNSUPPORTED.contains(&name)
+        name == "All" || OPTIONAL.contains(&name) || protection::OPTIONAL.contains(&name)
     };
     if let Some(name) =
         request.attribute_names.iter().find(|name| !all.contains_key(*name) && !is_known(name))
@@ -207,7 +207,7 @@ async fn apply(
     settings: &mut QueueSettings,
     given: &Attributes,
 ) -> Result<(), Failure> {
-    attributes::apply(settings, given)?;
+    attributes::apply(settings, given, cx.core.authorization())?;
     let (DeadLetterTarget::Queue(name), true) =
         (&settings.dead_letter, given.contains_key("RedrivePolicy"))
     else {
