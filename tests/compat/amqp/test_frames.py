@@ -65,6 +65,7 @@ class Wire:
 
 
 PUBLISH = method(spec.Basic.Publish(routing_key="nowhere"))
+GOODBYE = method(spec.Connection.Close(200, "bye", 0, 0), 0)
 
 VIOLATIONS = {
     "no end marker": (501, method(spec.Basic.Qos())[:-1] + b"\0"),
@@ -120,6 +121,22 @@ def test_another_protocol_gets_the_header_of_amqp_0_9_1(wire: Wire, greeting: by
 def test_a_large_frame_before_the_login_is_refused(wire: Wire) -> None:
     wire.call(PROTOCOL)
     assert wire.call(b"\x01\x00\x00\x00\x10\x00\x00").reply_code == 501
+
+
+def test_the_socket_stays_open_after_close_ok(wire: Wire) -> None:
+    wire.open()
+    assert isinstance(wire.call(GOODBYE), spec.Connection.CloseOk)
+    wire.socket.settimeout(0.5)
+    with pytest.raises(TimeoutError):
+        wire.reader.read(1)
+
+
+@pytest.mark.slow
+@pytest.mark.tidelog_only
+def test_the_broker_closes_a_socket_that_the_client_leaves_open(wire: Wire) -> None:
+    wire.open(heartbeat=2)
+    assert isinstance(wire.call(GOODBYE), spec.Connection.CloseOk)
+    assert wire.reader.read() == b""
 
 
 @pytest.mark.slow

@@ -33,6 +33,9 @@ const TICK: Duration = Duration::from_secs(1);
 /// How long the client has to confirm that the broker closes the connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long the client has to close the socket after `connection.close-ok`.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
+
 struct Connection {
     cx: Context,
     channel_max: u16,
@@ -52,7 +55,7 @@ pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
         let ended = run(&core, &authenticator, &mut frames, &outbox).await;
         let (peer, reason) = (peer.map(tracing::field::display), ended.reason());
         debug!(peer, reason, "closing an AMQP connection");
-        say_goodbye(ended, &mut frames, &outbox).await;
+        say_goodbye(&core, ended, &mut frames, &outbox).await;
     };
     // After a write error, reading fails too. `serve` then finishes the pending publishes and acks.
     let write = async {
@@ -98,9 +101,18 @@ async fn run(
     }
 }
 
-async fn say_goodbye(ended: Ended, frames: &mut Frames, outbox: &Outbox) {
+async fn say_goodbye(core: &Core, ended: Ended, frames: &mut Frames, outbox: &Outbox) {
     match ended {
-        Ended::ByClient => outbox.push(0, &Method::ConnectionCloseOk {}),
+        Ended::ByClient => {
+            outbox.push(0, &Method::ConnectionCloseOk {});
+            outbox.tune(frames.bytes_max, None);
+            // The client closes the socket. Go's amqp091 reports an error if the broker does it first.
+            tokio::select! {
+                biased;
+                () = core.stopped() => {}
+                _ = timeout(LINGER_TIMEOUT, frames.drain()) => {}
+            }
+        }
         Ended::Fault(fault) => {
             outbox.push(0, &fault.into_close(0));
             let is_confirmation = |frame: &Frame| {
