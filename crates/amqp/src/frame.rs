@@ -21,6 +21,9 @@ const END: u8 = 0xCE;
 const HEAD_BYTES: usize = 7;
 const OVERHEAD_BYTES: usize = HEAD_BYTES + 1;
 
+/// The bytes of a content header before its properties.
+const CONTENT_HEAD_BYTES: usize = 12;
+
 /// The only class whose methods carry content.
 const BASIC: u16 = 60;
 
@@ -99,7 +102,14 @@ impl Method {
     }
 }
 
-/// Appends the frames of a message that follow its method. `properties` are encoded.
+/// The most bytes of encoded properties that fit into a frame. Unlike a body, they cannot be split.
+#[must_use]
+pub fn properties_bytes_max(frame_bytes_max: usize) -> usize {
+    frame_bytes_max.max(FRAME_BYTES_MIN) - OVERHEAD_BYTES - CONTENT_HEAD_BYTES
+}
+
+/// Appends the frames of a message that follow its method. `properties` are encoded, and should not
+/// exceed [`properties_bytes_max`].
 pub fn write_content(
     out: &mut BytesMut,
     channel: u16,

@@ -24,7 +24,10 @@ mod table;
 mod tests;
 mod wire;
 
-pub use frame::{FRAME_BYTES_MIN, Frame, PROTOCOL_HEADER, Payload, write_content, write_heartbeat};
+pub use frame::{
+    FRAME_BYTES_MIN, Frame, PROTOCOL_HEADER, Payload, properties_bytes_max, write_content,
+    write_heartbeat,
+};
 pub use method::Method;
 pub use properties::Properties;
 pub use reply_code::ReplyCode;

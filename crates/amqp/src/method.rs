@@ -56,6 +56,7 @@ methods! {
     10, 50, ConnectionClose { code: u16, text: String, class: u16, method: u16 }
     10, 51, ConnectionCloseOk {}
     10, 70, ConnectionUpdateSecret { secret: Bytes, reason: String }
+    10, 71, ConnectionUpdateSecretOk {}
 
     20, 10, ChannelOpen { reserved: String }
     20, 11, ChannelOpenOk { reserved: Bytes }
@@ -139,6 +140,9 @@ methods! {
     85, 11, ConfirmSelectOk {}
 
     90, 10, TxSelect {}
+    90, 11, TxSelectOk {}
     90, 20, TxCommit {}
+    90, 21, TxCommitOk {}
     90, 30, TxRollback {}
+    90, 31, TxRollbackOk {}
 }

@@ -1,6 +1,6 @@
 //! Field tables, which hold headers and the optional arguments of methods.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::wire::{DecodeError, Reader, Wire, Writer};
 
@@ -97,8 +97,13 @@ impl Table {
 
     /// Replaces all values called `name` with one.
     pub fn insert(&mut self, name: &str, value: impl Into<Value>) {
-        self.0.retain(|(it, _)| it != name);
+        self.remove(name);
         self.0.push((name.to_owned(), value.into()));
+    }
+
+    /// Removes all values called `name`.
+    pub fn remove(&mut self, name: &str) {
+        self.0.retain(|(field, _)| field != name);
     }
 
     /// The names and values.
@@ -114,6 +119,14 @@ impl<'a> FromIterator<(&'a str, Value)> for Table {
 }
 
 impl Value {
+    /// The value as a table holds it, with its type code.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        self.write(&mut Writer::new(&mut out));
+        out.freeze()
+    }
+
     /// The value of an integer of any width.
     #[must_use]
     pub fn as_integer(&self) -> Option<i64> {
