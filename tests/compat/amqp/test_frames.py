@@ -139,6 +139,30 @@ def test_the_broker_closes_a_socket_that_the_client_leaves_open(wire: Wire) -> N
     assert wire.reader.read() == b""
 
 
+@pytest.mark.tidelog_only
+def test_headers_that_exceed_the_consumers_frames_are_left_out_and_counted(
+    wire: Wire, channel: Channel, queue: str
+) -> None:
+    # With this header alone, the content header fills its frame exactly.
+    exact = {"a": "x" * (FRAME_MAX - 33)}
+    sent = [exact, {"a": exact["a"] + "x"}, {"big": "x" * 20_000, "id": 7, "half": "x" * 5000}]
+    for headers in sent:
+        send(channel, queue, b"body", headers=headers)
+    wire.open()
+    received = []
+    for _ in sent:
+        assert isinstance(wire.call(method(spec.Basic.Get(queue=queue))), spec.Basic.GetOk)
+        content, body = wire.read(), wire.read()
+        assert body.fragment == b"body"
+        received.append(content)
+    assert max(len(content.marshal()) for content in received) == FRAME_MAX
+    omitted = {"x-tidelog-omitted-headers": 1}
+    expected = [exact, omitted, {"id": 7, "half": "x" * 5000, **omitted}]
+    assert [content.properties.headers for content in received] == expected
+    wire.call(GOODBYE)
+    assert [get(channel, queue).properties.headers for _ in sent] == sent
+
+
 @pytest.mark.slow
 def test_mutated_frames_leave_the_broker_serving(clients: Pika, channel: Channel) -> None:
     queue, generator = declare(channel), random.Random(1)

@@ -33,3 +33,14 @@ def test_a_queue_on_an_existing_topic_starts_empty_and_leaves_the_topic(
     assert drain(channel, topic) == []
     channel.queue_delete(topic)
     assert len(rdkafka.consume(topic, 2)) == 2
+
+
+def test_a_consumer_is_told_of_the_headers_that_amqp_cannot_carry(
+    channel: Channel, queue: str, rdkafka: Rdkafka
+) -> None:
+    (record,) = numbered(1)
+    headers = (("large", b"x" * 100_000), ("too large", b"x" * 200_000), ("n" * 256, b"long name"))
+    rdkafka.produce(queue, [replace(record, headers=headers)])
+    _, properties, body = get(channel, queue)
+    expected = {"large": "x" * 100_000, "x-tidelog-omitted-headers": 2}
+    assert (properties.headers, body) == (expected, record.value)

@@ -31,6 +31,7 @@ pub(super) struct Opened {
     /// The namespace of the virtual host's queues and exchanges.
     pub(super) namespace: String,
     pub(super) channel_max: u16,
+    pub(super) frame_bytes_max: usize,
     pub(super) heartbeat: Option<Duration>,
     /// Whether the client understands that the broker cancels a consumer.
     pub(super) accepts_cancel: bool,
@@ -86,7 +87,8 @@ pub(super) async fn open(
     };
     let accepts_cancel = matches!(properties.get("capabilities"),
         Some(Value::Table(it)) if it.get("consumer_cancel_notify") == Some(&Value::Bool(true)));
-    Ok(Opened { session, namespace, channel_max, heartbeat, accepts_cancel })
+    let frame_bytes_max = frames.bytes_max;
+    Ok(Opened { session, namespace, channel_max, frame_bytes_max, heartbeat, accepts_cancel })
 }
 
 fn start() -> Method {

@@ -16,13 +16,11 @@ use tidelog_types::{event, queue};
 
 use super::arguments::TTL_MS_MIN;
 use super::fault::Fault;
+use super::header_frame;
 
 const PROPERTIES: &str = "amqp.properties";
 
-/// The most bytes of another protocol's headers that a message gets. They must fit into one frame.
-const FOREIGN_HEADERS_BYTES_MAX: usize = 64 << 10;
-
-const SHORT_STRING_BYTES_MAX: usize = 255;
+pub(super) const SHORT_STRING_BYTES_MAX: usize = 255;
 
 const PERSISTENT: u8 = 2;
 
@@ -82,7 +80,11 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    pub(super) fn of(delivery: QueueDelivery, handle: &QueueHandle) -> Self {
+    pub(super) fn of(
+        delivery: QueueDelivery,
+        handle: &QueueHandle,
+        frame_bytes_max: usize,
+    ) -> Self {
         let (queue, record) = (handle.queue(), delivery.record.unwrap_or_default());
         // Any producer can write this header, and malformed properties would break the consumer.
         let stored = header(&record, PROPERTIES).and_then(|it| Properties::decode(it.clone()).ok());
@@ -102,7 +104,7 @@ impl Outgoing {
             exchange: text_header(&record, EXCHANGE).unwrap_or_default().to_owned(),
             routing_key: text_header(&record, ROUTING_KEY).unwrap_or(&queue.name.name).to_owned(),
             is_redelivered: delivery.delivery_count > 1,
-            properties: properties.encode(),
+            properties: header_frame::encode(properties, frame_bytes_max),
             body: record.value.unwrap_or_default(),
         }
     }
@@ -160,11 +162,7 @@ fn foreign_properties(record: &Record) -> Properties {
 fn foreign_headers<'a>(
     headers: impl Iterator<Item = &'a RecordHeader>,
 ) -> impl Iterator<Item = (&'a str, Value)> {
-    let mut room = FOREIGN_HEADERS_BYTES_MAX;
-    headers.filter(|it| it.name.len() <= SHORT_STRING_BYTES_MAX).filter_map(move |it| {
-        room = room.checked_sub(it.name.len() + it.value.as_ref().map_or(0, Bytes::len) + 6)?;
-        Some((it.name.as_str(), it.value.clone().map_or(Value::Void, Value::String)))
-    })
+    headers.map(|header| (&*header.name, header.value.clone().map_or(Value::Void, Value::String)))
 }
 
 /// Adds RabbitMQ's headers for a dead letter.

@@ -12,12 +12,14 @@
 //! - A channel's messages enter each queue in the order in which they were published.
 //! - A method that reports on a queue sees the connection's earlier publishes and the channel's acks.
 //! - A message is acked automatically only after it has been written to the socket.
+//! - No frame exceeds the negotiated `frame_max` (`header_frame`).
 
 mod arguments;
 mod channel;
 mod connection;
 mod fault;
 mod handshake;
+mod header_frame;
 mod message;
 mod transport;
 

@@ -264,7 +264,8 @@ impl Channel {
         method: impl FnOnce(u64, &Outgoing) -> Method,
     ) {
         self.consuming.last_tag += 1;
-        let (tag, message) = (self.consuming.last_tag, Outgoing::of(delivery, queue));
+        let (tag, message) =
+            (self.consuming.last_tag, Outgoing::of(delivery, queue, cx.frame_bytes_max));
         cx.outbox.push_message(
             self.number,
             &method(tag, &message),

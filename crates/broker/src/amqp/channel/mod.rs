@@ -39,6 +39,7 @@ pub(super) struct Context {
     /// Any name in the virtual host.
     scope: QualifiedName,
     events: mpsc::Sender<ConsumerEvent>,
+    frame_bytes_max: usize,
     accepts_cancel: bool,
     consumers_started: u64,
     /// When an unroutable message last made the broker refresh its bindings.
@@ -69,6 +70,7 @@ impl Context {
             receive_share: Budget::new(core.config().limits.receive_bytes.0 as usize / 2),
             scope: QualifiedName::new(&opened.namespace, ""),
             events,
+            frame_bytes_max: opened.frame_bytes_max,
             accepts_cancel: opened.accepts_cancel,
             consumers_started: 0,
             refreshed_at: None,

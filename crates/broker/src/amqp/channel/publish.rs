@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::{Channel, Context, REPLY_TO};
 use crate::amqp::fault::Fault;
+use crate::amqp::header_frame;
 use crate::amqp::message::to_record;
 
 pub(super) const BASIC_PUBLISH: (u16, u16) = (60, 40);
@@ -201,8 +202,7 @@ impl Channel {
                 Some(self.consuming.reply_queue().ok_or_else(missing)?.to_owned().into());
             encoded = properties.encode();
         }
-        let record =
-            to_record(&exchange, &routing_key, &properties, encoded.clone(), body.clone())?;
+        let record = to_record(&exchange, &routing_key, &properties, encoded, body.clone())?;
         let name = cx.name(&exchange);
         let mut sent = cx.queues.publish(&name, &record).await?;
         if sent.is_none() && cx.refreshed_at.is_none_or(|time| time.elapsed() > REFRESH_INTERVAL) {
@@ -216,6 +216,7 @@ impl Channel {
         if sent.is_none() && is_mandatory {
             let (code, text) = (ReplyCode::NoRoute as u16, ReplyCode::NoRoute.name().to_owned());
             let method = Method::BasicReturn { code, text, exchange, routing_key };
+            let encoded = header_frame::encode(properties, cx.frame_bytes_max);
             cx.outbox.push_message(self.number, &method, &encoded, &body);
         }
         self.publishing.sequence = self.publishing.sequence.map(|last| last + 1);
