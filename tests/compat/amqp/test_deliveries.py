@@ -5,6 +5,7 @@ import time
 from datetime import UTC, datetime
 from decimal import Decimal
 
+import amqp
 import pytest
 from harness.amqp import (
     QUORUM,
@@ -205,14 +206,31 @@ def test_a_nack_does_not_count_against_the_delivery_limit(channel: Channel) -> N
     assert bodies(inbox.wait(3)) == [b"patient"] * 3
 
 
+def test_each_consumer_keeps_the_prefetch_count_that_it_started_with(channel: Channel) -> None:
+    counts = (3, 1, 4)
+    queues, inboxes = [declare(channel) for _ in counts], []
+    for queue, count in zip(queues, counts, strict=True):
+        channel.basic_qos(prefetch_count=count)
+        inboxes.append(Inbox(channel, queue))
+    for queue in queues:
+        send(channel, queue, *numbers(5))
+    for inbox, count in zip(inboxes, counts, strict=True):
+        inbox.wait(count)
+    assert [ready(channel, queue) for queue in queues] == [2, 4, 1]
+
+
 @pytest.mark.tidelog_only
-def test_a_new_prefetch_count_reaches_a_running_consumer(channel: Channel, queue: str) -> None:
+def test_a_new_prefetch_count_reaches_a_running_consumer_of_celerys_client(
+    clients: Pika, channel: Channel, queue: str
+) -> None:
     send(channel, queue, *numbers(3))
-    channel.basic_qos(prefetch_count=1)
-    inbox = Inbox(channel, queue)
-    inbox.wait(1)
-    channel.basic_qos(prefetch_count=2)
-    assert (bodies(inbox.wait(2)), ready(channel, queue)) == (numbers(2), 1)
+    with amqp.Connection(clients.addresses[1]) as connection:
+        consumer = connection.channel()
+        consumer.basic_qos(0, 1, False)
+        consumer.basic_consume(queue, callback=lambda _: None)
+        wait_until(lambda: ready(channel, queue) == 2, "the first delivery")
+        consumer.basic_qos(0, 2, False)
+        wait_until(lambda: ready(channel, queue) == 1, "the second delivery")
 
 
 def test_a_full_queue_drops_its_oldest_messages(channel: Channel, queue: str) -> None:

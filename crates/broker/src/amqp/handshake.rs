@@ -35,6 +35,8 @@ pub(super) struct Opened {
     pub(super) heartbeat: Option<Duration>,
     /// Whether the client understands that the broker cancels a consumer.
     pub(super) accepts_cancel: bool,
+    /// Whether the client expects a new prefetch count to reach its running consumers.
+    pub(super) resizes_consumers: bool,
 }
 
 pub(super) async fn open(
@@ -87,8 +89,19 @@ pub(super) async fn open(
     };
     let accepts_cancel = matches!(properties.get("capabilities"),
         Some(Value::Table(it)) if it.get("consumer_cancel_notify") == Some(&Value::Bool(true)));
+    // Celery raises the count for each task that it holds until a due time. It sets the global flag
+    // only for a server that calls itself RabbitMQ, so here such tasks would stall the worker.
+    let resizes_consumers = properties.get("product").and_then(Value::as_text) == Some("py-amqp");
     let frame_bytes_max = frames.bytes_max;
-    Ok(Opened { session, namespace, channel_max, frame_bytes_max, heartbeat, accepts_cancel })
+    Ok(Opened {
+        session,
+        namespace,
+        channel_max,
+        frame_bytes_max,
+        heartbeat,
+        accepts_cancel,
+        resizes_consumers,
+    })
 }
 
 fn start() -> Method {

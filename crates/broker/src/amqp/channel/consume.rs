@@ -40,7 +40,7 @@ pub(super) struct Consuming {
     /// By delivery tag, with the queue and the time of delivery.
     unacked: BTreeMap<u64, (Held, QueueId, Instant)>,
     last_tag: u64,
-    /// The limit of each consumer, and that of the whole channel.
+    /// The limit of each new consumer, and that of the whole channel.
     prefetch: usize,
     shared_credit: Credit,
 }
@@ -70,18 +70,17 @@ impl Default for Consuming {
 }
 
 impl Consuming {
-    /// Unlike in RabbitMQ, a new limit also applies to the running consumers. Celery relies on that
-    /// with any other server.
-    pub(super) fn set_prefetch(&mut self, count: u16, is_global: bool) {
+    /// Sets the limit of the whole channel, or that of each consumer that starts from now on.
+    pub(super) fn set_prefetch(&mut self, cx: &Context, count: u16, is_global: bool) {
         let limit = if count == 0 { usize::MAX } else { count.into() };
         if is_global {
             return self.shared_credit.set_limit(limit);
         }
         self.prefetch = limit;
-        self.consumers
-            .values()
-            .filter_map(|it| it.credit.as_ref())
-            .for_each(|it| it.set_limit(limit));
+        if cx.resizes_consumers {
+            let credits = self.consumers.values().filter_map(|consumer| consumer.credit.as_ref());
+            credits.for_each(|credit| credit.set_limit(limit));
+        }
     }
 
     /// Settles one delivery, or with `multiple` all up to it. Tag 0 then stands for all.

@@ -41,6 +41,7 @@ pub(super) struct Context {
     events: mpsc::Sender<ConsumerEvent>,
     frame_bytes_max: usize,
     accepts_cancel: bool,
+    resizes_consumers: bool,
     consumers_started: u64,
     /// When an unroutable message last made the broker refresh its bindings.
     refreshed_at: Option<Instant>,
@@ -72,6 +73,7 @@ impl Context {
             events,
             frame_bytes_max: opened.frame_bytes_max,
             accepts_cancel: opened.accepts_cancel,
+            resizes_consumers: opened.resizes_consumers,
             consumers_started: 0,
             refreshed_at: None,
         }
@@ -139,7 +141,7 @@ impl Channel {
             Method::BasicAck { delivery_tag, multiple } => {
                 self.consuming.settle(delivery_tag, multiple, &Action::Ack)
             }
-            // As in RabbitMQ 4, only `reject` counts against a delivery limit.
+            // As in RabbitMQ 4.3, only `reject` counts against a delivery limit.
             Method::BasicNack { delivery_tag, multiple, requeue } => {
                 let action = requeue_or_reject(requeue, Action::Release { delay_ms: 0 });
                 self.consuming.settle(delivery_tag, multiple, &action)
@@ -162,7 +164,7 @@ impl Channel {
                 Err(Fault::not_implemented("basic.recover without requeue"))
             }
             Method::BasicQos { prefetch_size: 0, prefetch_count, global } => {
-                self.consuming.set_prefetch(prefetch_count, global);
+                self.consuming.set_prefetch(cx, prefetch_count, global);
                 Ok(Some(Method::BasicQosOk {}))
             }
             Method::BasicQos { .. } => {
