@@ -8,6 +8,7 @@ from harness.amqp import (
     Pika,
     bind_new,
     bodies,
+    closes,
     declare_exchange,
     drain,
     get,
@@ -116,6 +117,22 @@ def test_a_request_gets_its_reply(clients: Pika, queue: str, direct: bool) -> No
     send(server.channel, request.reply_to, body.upper(), correlation_id=request.correlation_id)
     ((_, reply, body),) = replies.wait(1)
     assert (reply.correlation_id, body) == ("call 1", b"PING")
+
+
+@pytest.mark.parametrize("passive", [True, False], ids=["passive", "active"])
+def test_declaring_a_direct_reply_name_tells_whether_the_caller_still_waits(
+    clients: Pika, channel: Channel, queue: str, passive: bool
+) -> None:
+    caller = clients.channel(2)
+    Inbox(caller, "amq.rabbitmq.reply-to", auto_ack=True)
+    send(caller, queue, b"ping", reply_to="amq.rabbitmq.reply-to")
+    name = get(channel, queue).properties.reply_to
+    declared = channel.queue_declare(name, passive=passive).method
+    assert (declared.queue, declared.message_count, declared.consumer_count) == (name, 0, 1)
+    caller.close()
+    wait_until(lambda: not clients.has_queue(name), "the reply name to disappear")
+    with closes(channel, 404):
+        channel.queue_declare(name, passive=passive)
 
 
 def test_each_pipelined_publish_is_confirmed_once(

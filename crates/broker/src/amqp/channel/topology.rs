@@ -139,6 +139,13 @@ impl Channel {
         if name == REPLY_TO {
             return Ok(Method::QueueDeclareOk { queue: name, messages: 0, consumers: 1 });
         }
+        // A server declares a request's reply name to find out whether the client still waits.
+        if name.strip_prefix(REPLY_TO).is_some_and(|suffix| suffix.starts_with('.')) {
+            return match self.open(cx, &name, Access::Describe).await {
+                Err(fault) if fault.code != ReplyCode::ResourceLocked => Err(fault),
+                _ => Ok(Method::QueueDeclareOk { queue: name, messages: 0, consumers: 1 }),
+            };
+        }
         let mut attempts_left = if flags.is_some() { DECLARE_ATTEMPTS } else { 1 };
         loop {
             attempts_left -= 1;
