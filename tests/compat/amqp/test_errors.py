@@ -63,6 +63,7 @@ MISTAKES: dict[str, tuple[int, Call]] = {
     "expiry of 0": (406, lambda c, _: declare(c, {"x-expires": 0})),
     "routing key alone": (406, lambda c, _: declare(c, {"x-dead-letter-routing-key": "key"})),
     "invalid expiration": (406, lambda c, q: send(c, q, b"", expiration="soon")),
+    "invalid x-match": (406, lambda c, q: c.queue_bind(q, "amq.match", "", {"x-match": "some"})),
     "unknown delivery tag": (406, lambda c, _: c.basic_ack(7)),
     "ack twice": (406, ack_twice),
     "delete if empty": (406, lambda c, q: (send(c, q, b""), c.queue_delete(q, if_empty=True))),

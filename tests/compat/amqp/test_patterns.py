@@ -183,6 +183,37 @@ def test_a_headers_exchange_matches_all_or_any(channel: Channel) -> None:
     assert (drain(channel, both), drain(channel, either)) == ([b"both"], [b"both", b"one"])
 
 
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ({"x-owner": "a"}, {"x-owner": "b"}),
+        ({"tags": ["a"], "meta": {"team": 1}}, {"tags": ["b"], "meta": {"team": 1}}),
+        ({"x-match": "some"}, {}),
+    ],
+    ids=["unknown", "nested", "x-match"],
+)
+def test_other_exchanges_use_binding_arguments_only_to_tell_bindings_apart(
+    channel: Channel, queue: str, first: dict[str, object], second: dict[str, object]
+) -> None:
+    exchange = declare_exchange(channel, "direct")
+    for arguments in (first, second):
+        channel.queue_bind(queue, exchange, "key", arguments)
+    channel.basic_publish(exchange, "key", b"both")
+    channel.queue_unbind(queue, exchange, "key", first)
+    channel.basic_publish(exchange, "key", b"second")
+    channel.queue_unbind(queue, exchange, "key", second)
+    channel.basic_publish(exchange, "key", b"none")
+    assert drain(channel, queue) == [b"both", b"second"]
+
+
+def test_a_headers_exchange_ignores_unknown_x_arguments(channel: Channel) -> None:
+    exchange = declare_exchange(channel, "headers")
+    queue = bind_new(channel, exchange, arguments={"format": "pdf", "x-owner": ["a"]})
+    for kind in ("pdf", "png"):
+        channel.basic_publish(exchange, "", kind, pika.BasicProperties(headers={"format": kind}))
+    assert drain(channel, queue) == [b"pdf"]
+
+
 def test_exchange_bindings_may_form_a_cycle(channel: Channel) -> None:
     outer, inner = declare_exchange(channel, "fanout"), declare_exchange(channel, "fanout")
     channel.exchange_bind(inner, outer)

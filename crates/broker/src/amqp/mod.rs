@@ -15,6 +15,7 @@
 //! - No frame exceeds the negotiated `frame_max` (`header_frame`).
 
 mod arguments;
+mod bindings;
 mod channel;
 mod connection;
 mod fault;

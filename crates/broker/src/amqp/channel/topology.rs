@@ -1,12 +1,11 @@
 //! Declares, binds and deletes queues and exchanges.
 
 use tidelog_amqp::{Method, ReplyCode, Table};
-use tidelog_core::queues::{
-    Access, Binding, Destination, Exchange, NewQueue, QualifiedName, QueueHandle,
-};
+use tidelog_core::queues::{Access, Destination, Exchange, NewQueue, QualifiedName, QueueHandle};
 
 use super::{Channel, Context, REPLY_TO};
 use crate::amqp::arguments::{self, Flags};
+use crate::amqp::bindings::Described;
 use crate::amqp::fault::Fault;
 
 /// How often a declaration starts again because its queue was deleted meanwhile.
@@ -39,21 +38,20 @@ impl Channel {
                     routing_key
                 };
                 let queue = self.open(cx, &queue, Access::Describe).await?;
+                let destination = Destination::Queue(queue.queue().id);
+                let source = bindable(cx, &exchange)?;
                 let binding =
-                    arguments::binding(Destination::Queue(queue.queue().id), &key, &arguments)?;
-                let exchange = bindable(cx, &exchange)?;
-                cx.queues.bind(&exchange, binding).await?;
+                    Described { source, destination, routing_key: &key, arguments: &arguments };
+                binding.bind(&cx.queues).await?;
                 (no_wait, Method::QueueBindOk {})
             }
             Method::QueueUnbind { queue, exchange, routing_key, arguments, .. } => {
-                let exchange = bindable(cx, &exchange)?;
+                let source = bindable(cx, &exchange)?;
                 if let Some(queue) = if_found(self.open(cx, &queue, Access::Describe).await)? {
-                    let binding = arguments::binding(
-                        Destination::Queue(queue.queue().id),
-                        &routing_key,
-                        &arguments,
-                    )?;
-                    cx.queues.unbind(&exchange, binding).await?;
+                    let destination = Destination::Queue(queue.queue().id);
+                    let (routing_key, arguments) = (&*routing_key, &arguments);
+                    let binding = Described { source, destination, routing_key, arguments };
+                    binding.unbind(&cx.queues).await?;
                 }
                 (false, Method::QueueUnbindOk {})
             }
@@ -104,17 +102,15 @@ impl Channel {
             Method::ExchangeBind {
                 destination, source, routing_key, no_wait, arguments, ..
             } => {
-                let (source, binding) =
-                    exchange_binding(cx, &source, destination, &routing_key, &arguments)?;
-                cx.queues.bind(&source, binding).await?;
+                let binding = exchange_binding(cx, &source, destination, &routing_key, &arguments)?;
+                binding.bind(&cx.queues).await?;
                 (no_wait, Method::ExchangeBindOk {})
             }
             Method::ExchangeUnbind {
                 destination, source, routing_key, no_wait, arguments, ..
             } => {
-                let (source, binding) =
-                    exchange_binding(cx, &source, destination, &routing_key, &arguments)?;
-                cx.queues.unbind(&source, binding).await?;
+                let binding = exchange_binding(cx, &source, destination, &routing_key, &arguments)?;
+                binding.unbind(&cx.queues).await?;
                 (no_wait, Method::ExchangeUnbindOk {})
             }
             other => {
@@ -283,14 +279,19 @@ fn saturate(count: u64) -> u32 {
     count.try_into().unwrap_or(u32::MAX)
 }
 
-/// Returns the source and the binding of an exchange-to-exchange binding.
-fn exchange_binding(
+/// An exchange-to-exchange binding.
+fn exchange_binding<'a>(
     cx: &Context,
     source: &str,
     destination: String,
-    routing_key: &str,
-    arguments: &Table,
-) -> Result<(QualifiedName, Binding), Fault> {
+    routing_key: &'a str,
+    arguments: &'a Table,
+) -> Result<Described<'a>, Fault> {
     let (source, _) = (bindable(cx, source)?, bindable(cx, &destination)?);
-    Ok((source, arguments::binding(Destination::Exchange(destination), routing_key, arguments)?))
+    Ok(Described {
+        source,
+        destination: Destination::Exchange(destination),
+        routing_key,
+        arguments,
+    })
 }
