@@ -1,5 +1,6 @@
 //! Turns the credentials of a connection's client into sessions.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
@@ -152,6 +153,35 @@ impl Authenticator {
         Ok(self.session(Arc::clone(&session.login), &session.caller().client_id))
     }
 
+    /// Replaces the credential of `session` and of all its clones with a password, token or JWT of the
+    /// same user. A future from [`Session::revoked`] must be created again afterwards, in case the new
+    /// credential expires earlier.
+    ///
+    /// # Errors
+    /// As for [`Authenticator::login`], or if the secret proves another user or other groups.
+    #[inline(never)]
+    pub fn renew<'a>(
+        &'a self,
+        session: &'a Session,
+        secret: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if self.core.authorization() == AuthorizationMode::Off {
+                return Ok(());
+            }
+            session.check_login()?;
+            match self.verify_renewal(&session.login, secret).await {
+                Ok(renewal) => {
+                    *session.login.renewal.locked() = Some(Box::new(renewal));
+                    // The cache must not let the old credential log in on the strength of the new one.
+                    *self.cached.locked() = None;
+                    Ok(())
+                }
+                Err(failure) => Err(self.fail(failure).await),
+            }
+        })
+    }
+
     /// Decides whether the client may read the metrics.
     ///
     /// # Errors
@@ -174,6 +204,19 @@ impl Authenticator {
             Some(user) => self.verify_password(user, secret).await,
             None => Err(Failure::rejected("the bearer token is neither an API token nor a JWT")),
         }
+    }
+
+    /// Running calls keep the identity that they started with, so a renewal cannot change it.
+    async fn verify_renewal(&self, current: &Login, secret: &[u8]) -> Result<Login, Failure> {
+        let plain = [b"\0", current.user().as_bytes(), b"\0", secret].concat();
+        let renewal = self.verify(&Credentials::from_plain(&plain)?).await?;
+        if current.is_anonymous() || renewal.principal != current.principal {
+            return Err(Failure::rejected("the new secret belongs to another user"));
+        }
+        if BTreeSet::from_iter(&*renewal.groups) != BTreeSet::from_iter(&*current.groups) {
+            return Err(Failure::rejected("the user's groups have changed: connect again"));
+        }
+        Ok(renewal)
     }
 
     /// Rejects a secret that crossed the network in plaintext, so that the mistake is noticed.

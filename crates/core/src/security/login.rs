@@ -6,6 +6,7 @@ use std::sync::Mutex;
 use tidelog_auth::token::TokenHash;
 use tidelog_state::metadata::SecurityTables;
 use tidelog_types::GroupName;
+use tidelog_types::sync::MutexExt;
 use tidelog_types::user::{ANONYMOUS_USER, ScramVerifier};
 use tidelog_types::{ErrorCode, Timestamp};
 use tokio::time::Instant;
@@ -30,6 +31,8 @@ pub(crate) struct Login {
     pub(crate) usage: Option<Arc<Usage>>,
     /// The consumer group for which the connection last committed from outside, and when.
     pub(crate) last_commit: Mutex<Option<(GroupName, Instant)>>,
+    /// A later login of the same identity, whose credential has taken the place of this one's.
+    pub(crate) renewal: Mutex<Option<Box<Self>>>,
 }
 
 /// The credential behind a login.
@@ -71,6 +74,7 @@ impl Login {
             is_admin: false,
             usage: None,
             last_commit: Mutex::default(),
+            renewal: Mutex::default(),
         }
     }
 
@@ -87,8 +91,16 @@ impl Login {
         &self.principal[USER_PREFIX.len()..]
     }
 
+    /// When the current credential expires.
+    pub(crate) fn valid_until(&self) -> Option<Timestamp> {
+        self.renewal.locked().as_ref().map_or(self.expires, |renewal| renewal.expires)
+    }
+
     /// Fails if the credential has expired, or was deleted or replaced since the login.
     pub(crate) fn check(&self, core: &Core, tables: Option<&SecurityTables>) -> Result<(), Error> {
+        if let Some(renewal) = &*self.renewal.locked() {
+            return renewal.check(core, tables);
+        }
         let exists = match &self.proof {
             Proof::Token(id, hash) => {
                 tables.and_then(|it| it.token(*id)).is_some_and(|token| token.hash == hash.0)

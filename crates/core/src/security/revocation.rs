@@ -38,7 +38,7 @@ impl Session {
     /// How long the session's credential remains valid, if it expires.
     #[must_use]
     pub fn expires_in(&self) -> Option<Duration> {
-        let left = self.login.expires?.0.saturating_sub(self.core.now().0);
+        let left = self.login.valid_until()?.0.saturating_sub(self.core.now().0);
         Some(Duration::from_millis(left.try_into().unwrap_or(0)))
     }
 
