@@ -81,7 +81,6 @@ MISTAKES: dict[str, tuple[int, Call]] = {
 # The reply code, the words that name the feature, and a use of it.
 REFUSED: list[tuple[int, str, Call]] = [
     (540, "tx transactions", lambda c, _: c.tx_select()),
-    (540, "update-secret", lambda c, _: c.connection.update_secret("new", "rotation")),
     (406, "CC and BCC", lambda c, q: send(c, q, b"", headers={"BCC": ["other"]})),
     (406, "x-delayed-message", lambda c, _: declare_exchange(c, "x-delayed-message")),
     (406, "x-priority", lambda c, q: Inbox(c, q, arguments={"x-priority": 5})),
@@ -117,6 +116,13 @@ def test_deleting_what_does_not_exist_succeeds(channel: Channel, queue: str) -> 
     channel.exchange_delete(unique("exchange"))
     channel.queue_unbind(queue, "amq.direct", "unbound")
     assert channel.queue_delete(unique("queue")).method.message_count == 0
+
+
+def test_a_connection_works_on_after_updating_its_secret(channel: Channel) -> None:
+    channel.connection.update_secret("guest", "rotation")
+    queue = declare(channel)
+    send(channel, queue, b"renewed")
+    assert get(channel, queue).body == b"renewed"
 
 
 def test_storage_hints_are_accepted(channel: Channel) -> None:

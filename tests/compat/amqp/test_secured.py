@@ -199,3 +199,51 @@ def test_a_revocation_stops_a_running_consumer(
     assert get(channel, queue).method.redelivered
     with pytest.raises(AMQPError, match=str(code)):
         wait_until(inbox.channel.basic_qos, "the refusal")
+
+
+def test_an_updated_token_replaces_the_old_one_for_running_consumers(
+    cluster: SecuredTidelog, clients: Pika, channel: Channel, queue: str
+) -> None:
+    login = cluster.new_login("PLAIN token")
+    grant(cluster, login, queue, WORK)
+    inbox = Inbox(log_in(clients, login), queue)
+    secret = cluster.security("CreateToken", user=login.user).secret
+    inbox.channel.connection.update_secret(secret, "rotation")
+    cluster.security("DeleteToken", id=login.secret.split("_")[1])
+    send(channel, queue, b"after the rotation")
+    assert inbox.wait(1)[0].body == b"after the rotation"
+    cluster.security("DeleteToken", id=secret.split("_")[1])
+    with pytest.raises(AMQPError, match="320"):
+        wait_until(inbox.channel.basic_qos, "the revocation")
+
+
+@pytest.mark.slow
+def test_a_connection_lasts_as_long_as_its_latest_jwt(
+    cluster: SecuredTidelog, clients: Pika, channel: Channel, queue: str
+) -> None:
+    login = cluster.new_login("PLAIN jwt")
+    grant(cluster, login, queue, WORK)
+    shortened = log_in(clients, login)
+    brief = cluster.provider.token(login.user, lifetime_s=8)
+    extended = Inbox(log_in(clients, replace(login, secret=brief)), queue)
+    extended.channel.connection.update_secret(login.secret, "refresh")
+    shortened.connection.update_secret(brief, "refresh")
+    with pytest.raises(AMQPError, match=r"320.*has expired"):
+        wait_until(shortened.connection.process_data_events, "the JWT to expire")
+    send(channel, queue, b"after the expiry")
+    assert extended.wait(1)[0].body == b"after the expiry"
+
+
+@pytest.mark.parametrize("reason", slow_except(["another user", "groups", "expired"], "groups"))
+def test_a_refused_secret_closes_the_connection(
+    cluster: SecuredTidelog, clients: Pika, reason: str
+) -> None:
+    login = cluster.new_login("PLAIN jwt")
+    secret = {
+        "another user": cluster.admin.secret,
+        "groups": cluster.provider.token(login.user, groups=["new"]),
+        "expired": cluster.provider.token(login.user, lifetime_s=-60),
+    }[reason]
+    channel = log_in(clients, login)
+    with closes(channel, 530, reason):
+        channel.connection.update_secret(secret, "refresh")

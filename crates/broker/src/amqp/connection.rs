@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{FutureExt, join_all};
+use futures_util::future::{BoxFuture, FutureExt, join_all};
 use futures_util::stream::StreamExt;
 use tidelog_amqp::{Frame, Method, Payload, ReplyCode};
 use tidelog_core::queues::ConsumerEvent;
-use tidelog_core::{Authenticator, Core, Endpoint, limits};
+use tidelog_core::{Authenticator, Core, Endpoint, Error, limits};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::debug;
@@ -36,8 +36,11 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the client has to close the socket after `connection.close-ok`.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Connection {
+struct Connection<'a> {
     cx: Context,
+    authenticator: &'a Authenticator,
+    /// Completes when the client's credential is no longer valid.
+    revoked: BoxFuture<'static, Error>,
     channel_max: u16,
     heartbeat: Option<Duration>,
     /// `None` is a channel that the broker has closed. Its frames are dropped until the client confirms.
@@ -83,7 +86,7 @@ async fn run(
         handshake::open(core, authenticator, frames, outbox),
     );
     let mut connection = match opened.await {
-        Ok(Ok(opened)) => Connection::new(core, opened, outbox),
+        Ok(Ok(opened)) => Connection::new(core, authenticator, opened, outbox),
         Ok(Err(ended)) => return ended,
         Err(_) => return Ended::Broken("the handshake timed out".to_owned()),
     };
@@ -130,12 +133,19 @@ async fn say_goodbye(core: &Core, ended: Ended, frames: &mut Frames, outbox: &Ou
     drop(timeout(CLOSE_TIMEOUT, frames.drain()).await);
 }
 
-impl Connection {
-    fn new(core: &Arc<Core>, opened: Opened, outbox: &Arc<Outbox>) -> Self {
+impl<'a> Connection<'a> {
+    fn new(
+        core: &Arc<Core>,
+        authenticator: &'a Authenticator,
+        opened: Opened,
+        outbox: &Arc<Outbox>,
+    ) -> Self {
         let (sender, events) = mpsc::channel(1);
         let cx = Context::new(core, &opened, outbox, sender);
         Self {
             cx,
+            authenticator,
+            revoked: opened.session.revoked(),
             channel_max: opened.channel_max,
             heartbeat: opened.heartbeat,
             channels: BTreeMap::new(),
@@ -147,8 +157,7 @@ impl Connection {
         &mut self,
         frames: &mut Frames,
     ) -> Result<std::convert::Infallible, Ended> {
-        let (mut stopped, mut revoked) =
-            (self.cx.core.stopped().boxed(), self.cx.queues.session().revoked());
+        let mut stopped = self.cx.core.stopped().boxed();
         let (mut ticks, outbox) = (interval(TICK), Arc::clone(&self.cx.outbox));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -158,7 +167,7 @@ impl Connection {
             tokio::select! {
                 biased;
                 () = &mut stopped => return Err(self.cx.core.unavailable("stopping").into()),
-                error = &mut revoked => return Err(error.into()),
+                error = &mut self.revoked => return Err(error.into()),
                 Some(published) = self.cx.publishes.next() => self.cx.published.push(published),
                 Some(event) = self.events.recv(), if delivers => {
                     let number = channel_of_consumer(event.tag);
@@ -184,10 +193,8 @@ impl Connection {
         match (self.channels.get_mut(&number), payload) {
             (_, Payload::Heartbeat) if number == 0 => {}
             (_, Is(Method::ConnectionClose { .. })) if number == 0 => return Err(Ended::ByClient),
-            (_, Is(Method::ConnectionUpdateSecret { .. })) => {
-                return Err(
-                    Fault::not_implemented("connection.update-secret: connect again").into()
-                );
+            (_, Is(Method::ConnectionUpdateSecret { secret, .. })) if number == 0 => {
+                self.update_secret(&secret).await?;
             }
             _ if number == 0 => {
                 return error(ReplyCode::CommandInvalid, "unexpected frame on channel 0".into());
@@ -222,6 +229,20 @@ impl Connection {
                 self.conclude(number, handled).await?;
             }
         }
+        Ok(())
+    }
+
+    /// As in RabbitMQ, a refused secret closes the connection with 530.
+    async fn update_secret(&mut self, secret: &[u8]) -> Result<(), Fault> {
+        let session = self.cx.queues.session();
+        match self.authenticator.renew(session, secret).await.map_err(Fault::from) {
+            Err(fault) if fault.code.is_soft() => {
+                return Err(Fault { code: ReplyCode::NotAllowed, ..fault });
+            }
+            renewed => renewed?,
+        }
+        self.revoked = session.revoked();
+        self.cx.outbox.push(0, &Method::ConnectionUpdateSecretOk {});
         Ok(())
     }
 
