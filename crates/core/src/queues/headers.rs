@@ -12,6 +12,12 @@ pub const EXCHANGE: &str = "amqp.exchange";
 /// The header with a record's routing key.
 pub const ROUTING_KEY: &str = "amqp.routing_key";
 
+/// The header with a further routing key. A record may have several.
+pub const CC: &str = "amqp.cc";
+
+/// The most routing keys that a record may have in addition to its [`ROUTING_KEY`].
+pub const EXTRA_KEYS_MAX: usize = 256;
+
 /// The header with a record's [`Death`]s, as a JSON array that starts with the latest.
 pub(super) const HISTORY: &str = "dlq.history";
 
@@ -61,7 +67,8 @@ pub fn is_made_up(id: &[u8]) -> bool {
 
 /// A hash of the parts of a record that its dead letter has too.
 pub(crate) fn digest(record: &Record) -> u64 {
-    const CHANGED: [&str; 7] = [
+    const CHANGED: [&str; 8] = [
+        CC,
         EXCHANGE,
         ROUTING_KEY,
         queue::DELAY,

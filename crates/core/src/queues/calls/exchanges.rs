@@ -5,21 +5,17 @@
 
 use std::sync::Arc;
 
-use futures_util::future::{BoxFuture, FutureExt, try_join_all};
+use futures_util::future::BoxFuture;
 use tidelog_proto::v1::Record;
-use tidelog_state::metadata::{Hop, QueueChange, QueueTables};
+use tidelog_state::metadata::QueueChange;
 use tidelog_types::ErrorCode;
 
 use super::declare::check_name;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
 use crate::config::AuthorizationMode;
-use crate::partition::headers::text_header;
-use crate::queues::{
-    Binding, Destination, Exchange, QualifiedName, Queue, ROUTING_KEY, exchange_resource,
-};
+use crate::queues::{Binding, Destination, Exchange, QualifiedName, exchange_resource};
 use crate::security::audit::changes::Change;
-use crate::security::permit::Route;
 use crate::{Error, invalid};
 
 /// The most bytes of a binding's headers.
@@ -91,38 +87,15 @@ impl Queues {
         })
     }
 
-    /// Queues a copy of `record` for each queue that `exchange` routes it to, by its header
-    /// [`ROUTING_KEY`]. Returns `None` if there is none, or a future that resolves once all copies
-    /// are on disk at a quorum. The copies are not atomic.
+    /// Queues a copy of `record` for each queue that `exchange` routes it to, as
+    /// [`Queues::routes`] and [`Routes::send`](super::Routes::send) do.
     #[inline(never)]
     pub fn publish<'a>(
         &'a self,
         exchange: &'a QualifiedName,
         record: &'a Record,
     ) -> Response<'a, Option<BoxFuture<'static, Result<(), Error>>>> {
-        Box::pin(async move {
-            let targets = if exchange.name.is_empty() {
-                let name = exchange.sibling(text_header(record, ROUTING_KEY).unwrap_or_default());
-                Vec::from_iter(self.find(&name, Access::Send)?.map(|queue| (queue, Route::Direct)))
-            } else {
-                self.routed(exchange, record).await?
-            };
-            // A refused message reaches no queue at all.
-            let permits = targets.iter().map(|(target, route)| target.permit(*route));
-            let permits = permits.collect::<Result<Vec<_>, _>>()?;
-            let mut sends = Vec::new();
-            for ((target, _), permit) in targets.iter().zip(permits) {
-                let sent = target.enqueue(Ok(permit), || target.accept(record.clone())).await;
-                // A queue may be deleted at any time. Its copy is then gone with it.
-                sends.push(sent.map(|sent| match sent {
-                    Err(error) if error.error_code() != Ok(ErrorCode::ResourceNotFound) => {
-                        Err(error)
-                    }
-                    _ => Ok(()),
-                }));
-            }
-            Ok((!sends.is_empty()).then(|| try_join_all(sends).map(|sent| sent.map(drop)).boxed()))
-        })
+        Box::pin(async move { self.routes(exchange, record, &[]).await?.send(record).await })
     }
 
     /// Checks what can be checked of a [`Queues::publish`] before its record has arrived.
@@ -148,25 +121,10 @@ impl Queues {
         Box::pin(async move { self.session.core.cluster()?.refresh().await })
     }
 
-    async fn routed(
+    pub(super) async fn find_exchange(
         &self,
         name: &QualifiedName,
-        record: &Record,
-    ) -> Result<Vec<(QueueHandle, Route)>, Error> {
-        self.authorize_exchange(Operation::Write, name)?;
-        if self.find_exchange(name).await?.ok_or_else(|| no_exchange(name))?.internal {
-            let message = format!("cannot publish to the internal exchange {name}");
-            return Err(Error::new(ErrorCode::TopicAuthorizationFailed, message));
-        }
-        let queues = route(self.session.core.cluster()?.machine().queues(), name, record);
-        let open = |(queue, hop)| {
-            let route = if hop == Hop::Binding { Route::Delegated } else { Route::Direct };
-            Some((QueueHandle::new(self, &queue).ok()?, route))
-        };
-        Ok(queues.into_iter().filter_map(open).collect())
-    }
-
-    async fn find_exchange(&self, name: &QualifiedName) -> Result<Option<Arc<Exchange>>, Error> {
+    ) -> Result<Option<Arc<Exchange>>, Error> {
         let cluster = self.session.core.cluster()?;
         if let Some(found) = cluster.machine().queues().exchange(name) {
             return Ok(Some(found));
@@ -214,24 +172,15 @@ impl Queues {
         ))
     }
 
-    fn authorize_exchange(&self, operation: Operation, name: &QualifiedName) -> Result<(), Error> {
+    pub(super) fn authorize_exchange(
+        &self,
+        operation: Operation,
+        name: &QualifiedName,
+    ) -> Result<(), Error> {
         self.session.authorize(operation, Resource::Topic(&exchange_resource(name)))
     }
 }
 
-/// The queues that `exchange` routes a record to, with the last hop to each.
-pub(crate) fn route(
-    tables: &QueueTables,
-    exchange: &QualifiedName,
-    record: &Record,
-) -> Vec<(Arc<Queue>, Hop)> {
-    let headers: Vec<_> =
-        record.headers.iter().map(|it| (it.name.as_str(), it.value.as_deref())).collect();
-    let key = text_header(record, ROUTING_KEY).unwrap_or_default();
-    let hops = tables.trace_route(exchange, key, &headers).into_iter();
-    hops.filter_map(|(id, hop)| Some((Arc::clone(tables.get(id)?), hop))).collect()
-}
-
-fn no_exchange(name: &QualifiedName) -> Error {
+pub(super) fn no_exchange(name: &QualifiedName) -> Error {
     Error::new(ErrorCode::ResourceNotFound, format!("exchange {name} does not exist"))
 }

@@ -15,11 +15,11 @@ use tidelog_types::{ErrorCode, Offset, PartitionId, Timestamp, queue};
 use super::Context;
 use crate::auth::{Operation, Resource};
 use crate::config::AuthorizationMode;
-use crate::partition::headers::{number_header, set_header, text_header};
+use crate::partition::headers::{number_header, remove_header, set_header, text_header};
 use crate::queues::headers::HISTORY;
 use crate::queues::relay::publisher::{Published, publish};
 use crate::queues::{
-    DeadLetterTarget, Death, EXCHANGE, Queue, QueueId, ROUTING_KEY, deaths, deleted, topic_name,
+    CC, DeadLetterTarget, Death, EXCHANGE, Queue, QueueId, ROUTING_KEY, deaths, deleted, topic_name,
 };
 use crate::security::permit::{Permit, Route};
 use crate::{Error, invalid};
@@ -130,7 +130,7 @@ fn targets(cx: &Context, from: &Queue, letter: &Record) -> Result<Vec<(Arc<Queue
             if !name.is_empty() && tables.exchange(&exchange).is_none() {
                 return Err(missing("exchange", name));
             }
-            let routed = crate::queues::calls::route(tables, &exchange, letter).into_iter();
+            let routed = crate::queues::calls::route(tables, &exchange, letter, &[]).into_iter();
             let target = |(queue, hop)| match hop {
                 Hop::Binding => Ok((queue, Route::Delegated)),
                 _ if name.is_empty() && routing_key.is_some() => named(&queue, Route::Delegated),
@@ -207,5 +207,8 @@ fn record_death(record: &mut Record, from: &Queue, reason: DeathReason, time: Ti
     if let DeadLetterTarget::Exchange(exchange, new_key) = &from.settings.dead_letter {
         set_header(record, EXCHANGE, exchange.clone());
         set_header(record, ROUTING_KEY, new_key.clone().unwrap_or(routing_key));
+        if new_key.is_some() {
+            remove_header(record, CC);
+        }
     }
 }

@@ -117,17 +117,27 @@ impl Binding {
 }
 
 impl Exchange {
-    fn matching(&self, key: &str, headers: &[RoutedHeader<'_>]) -> Vec<&Destination> {
+    fn matching(&self, keys: &[&str], headers: &[RoutedHeader<'_>]) -> Vec<&Destination> {
         let all = self.bindings.iter();
         let bindings: Vec<_> = match self.kind {
             ExchangeKind::Direct => {
-                let from = Binding::new(Destination::Queue(QueueId(0)), key);
-                self.bindings.range(from..).take_while(|it| it.routing_key == key).collect()
+                let mut bindings = Vec::new();
+                for key in keys {
+                    let from = Binding::new(Destination::Queue(QueueId(0)), key);
+                    bindings.extend(
+                        self.bindings.range(from..).take_while(|it| it.routing_key == *key),
+                    );
+                }
+                bindings
             }
             ExchangeKind::Fanout => all.collect(),
             ExchangeKind::Topic => {
-                let key = words(key);
-                all.filter(|it| matches_pattern(&words(&it.routing_key), &key)).collect()
+                let keys = Vec::from_iter(keys.iter().map(|key| words(key)));
+                let matches = |binding: &&Binding| {
+                    let pattern = words(&binding.routing_key);
+                    keys.iter().any(|key| matches_pattern(&pattern, key))
+                };
+                all.filter(matches).collect()
             }
             ExchangeKind::Headers => all.filter(|it| it.matches_headers(headers)).collect(),
         };
@@ -162,17 +172,29 @@ impl QueueTables {
         key: &str,
         headers: &[RoutedHeader<'_>],
     ) -> BTreeMap<QueueId, Hop> {
+        self.trace_routes(exchange, &[key], headers)
+    }
+
+    /// Like [`QueueTables::trace_route`], for a record with several routing keys. An alternate
+    /// exchange gets the record only if none of them matches.
+    #[must_use]
+    pub fn trace_routes(
+        &self,
+        exchange: &QualifiedName,
+        keys: &[&str],
+        headers: &[RoutedHeader<'_>],
+    ) -> BTreeMap<QueueId, Hop> {
         let (mut queues, mut visited) = (BTreeMap::new(), BTreeSet::new());
         let mut pending = vec![&*exchange.name];
         while let Some(name) = pending.pop() {
-            if name.is_empty()
-                && let Some(id) = self.names.get(&exchange.sibling(key))
-            {
-                queues.entry(*id).or_insert(Hop::Name);
+            if name.is_empty() {
+                for id in keys.iter().filter_map(|key| self.names.get(&exchange.sibling(key))) {
+                    queues.entry(*id).or_insert(Hop::Name);
+                }
             }
             let stored = self.exchanges.get(&exchange.sibling(name));
             let Some(current) = stored.filter(|_| visited.insert(name)) else { continue };
-            let destinations = current.matching(key, headers);
+            let destinations = current.matching(keys, headers);
             pending.extend(current.alternate.as_deref().filter(|_| destinations.is_empty()));
             for destination in destinations {
                 match destination {

@@ -1,0 +1,133 @@
+//! Finds the queues that an exchange routes a record to, and writes a copy to each.
+
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, FutureExt, try_join_all};
+use tidelog_proto::v1::Record;
+use tidelog_state::metadata::{Hop, QueueTables};
+use tidelog_types::ErrorCode;
+
+use super::exchanges::no_exchange;
+use super::{Access, QueueHandle, Queues, Response};
+use crate::Error;
+use crate::auth::Operation;
+use crate::partition::headers::text_header;
+use crate::queues::{CC, EXTRA_KEYS_MAX, QualifiedName, Queue, ROUTING_KEY};
+use crate::security::permit::Route;
+
+/// The queues that a record was routed to, each once. Later changes of bindings don't affect them.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Routes {
+    targets: Vec<(QueueHandle, Route)>,
+}
+
+impl Queues {
+    /// Routes `record` through `exchange`, by its headers [`ROUTING_KEY`] and [`CC`], and by
+    /// `blind_keys`, which are not stored.
+    #[inline(never)]
+    pub fn routes<'a>(
+        &'a self,
+        exchange: &'a QualifiedName,
+        record: &'a Record,
+        blind_keys: &'a [String],
+    ) -> Response<'a, Routes> {
+        Box::pin(async move {
+            let mut targets = Vec::new();
+            if exchange.name.is_empty() {
+                for key in routing_keys(record, blind_keys) {
+                    let queue = self.find(&exchange.sibling(key), Access::Send)?;
+                    targets.extend(queue.map(|queue| (queue, Route::Direct)));
+                }
+                return Ok(Routes { targets });
+            }
+            self.authorize_exchange(Operation::Write, exchange)?;
+            if self.find_exchange(exchange).await?.ok_or_else(|| no_exchange(exchange))?.internal {
+                let message = format!("cannot publish to the internal exchange {exchange}");
+                return Err(Error::new(ErrorCode::TopicAuthorizationFailed, message));
+            }
+            let machine = self.session.core.cluster()?.machine();
+            for (queue, hop) in route(machine.queues(), exchange, record, blind_keys) {
+                let route = if hop == Hop::Binding { Route::Delegated } else { Route::Direct };
+                targets.extend(QueueHandle::new(self, &queue).ok().map(|queue| (queue, route)));
+            }
+            Ok(Routes { targets })
+        })
+    }
+}
+
+impl Routes {
+    /// Whether the record reaches no queue.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.targets.is_empty()
+    }
+
+    /// The bytes of memory that the routes take.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.targets.capacity() * size_of::<(QueueHandle, Route)>()
+    }
+
+    /// Checks what can be checked of a [`Routes::send`] without writing anything.
+    ///
+    /// # Errors
+    /// If the caller may not write to one of the queues, or one of them would refuse the record.
+    pub fn check(&self, record: &Record) -> Result<(), Error> {
+        self.targets.iter().try_for_each(|(target, route)| {
+            target.permit(*route)?;
+            target.accept(record.clone()).map(drop)
+        })
+    }
+
+    /// Queues a copy of `record` for each queue. Returns `None` if there is none, or a future that
+    /// resolves once all copies are on disk at a quorum. The copies are not atomic.
+    #[inline(never)]
+    pub fn send<'a>(
+        &'a self,
+        record: &'a Record,
+    ) -> Response<'a, Option<BoxFuture<'static, Result<(), Error>>>> {
+        Box::pin(async move {
+            // A refused message reaches no queue at all.
+            let permits = self.targets.iter().map(|(target, route)| target.permit(*route));
+            let permits = permits.collect::<Result<Vec<_>, _>>()?;
+            let mut sends = Vec::new();
+            for ((target, _), permit) in self.targets.iter().zip(permits) {
+                let sent = target.enqueue(Ok(permit), || target.accept(record.clone())).await;
+                // A queue may be deleted at any time. Its copy is then gone with it.
+                sends.push(sent.map(|sent| match sent {
+                    Err(error) if error.error_code() != Ok(ErrorCode::ResourceNotFound) => {
+                        Err(error)
+                    }
+                    _ => Ok(()),
+                }));
+            }
+            Ok((!sends.is_empty()).then(|| try_join_all(sends).map(|sent| sent.map(drop)).boxed()))
+        })
+    }
+}
+
+/// The queues that `exchange` routes a record to, with the last hop to each.
+pub(crate) fn route(
+    tables: &QueueTables,
+    exchange: &QualifiedName,
+    record: &Record,
+    blind_keys: &[String],
+) -> Vec<(Arc<Queue>, Hop)> {
+    let headers: Vec<_> =
+        record.headers.iter().map(|header| (&*header.name, header.value.as_deref())).collect();
+    let keys = routing_keys(record, blind_keys);
+    let hops = tables.trace_routes(exchange, &keys, &headers).into_iter();
+    hops.filter_map(|(id, hop)| Some((Arc::clone(tables.get(id)?), hop))).collect()
+}
+
+/// The distinct routing keys of a record. Any producer can write headers, so their number is limited.
+fn routing_keys<'a>(record: &'a Record, blind_keys: &'a [String]) -> Vec<&'a str> {
+    let copies = record.headers.iter().filter(|header| header.name == CC);
+    let copies = copies.filter_map(|header| std::str::from_utf8(header.value.as_ref()?).ok());
+    let mut keys = vec![text_header(record, ROUTING_KEY).unwrap_or_default()];
+    keys.extend(copies.chain(blind_keys.iter().map(String::as_str)).take(EXTRA_KEYS_MAX));
+    keys.sort_unstable();
+    keys.dedup();
+    keys
+}
