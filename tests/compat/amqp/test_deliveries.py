@@ -157,6 +157,21 @@ def test_a_rejected_message_goes_to_the_dead_letter_exchange(channel: Channel) -
     assert properties.headers["x-first-death-queue"] == queue
 
 
+@pytest.mark.parametrize("replaced", [False, True], ids=["own keys", "dead-letter key"])
+def test_a_dead_letter_is_routed_by_cc_unless_its_keys_are_replaced(
+    channel: Channel, replaced: bool
+) -> None:
+    exchange = declare_exchange(channel, "direct")
+    key = {"x-dead-letter-routing-key": "new"} if replaced else {}
+    queue = declare(channel, {"x-dead-letter-exchange": exchange, **key})
+    by_copy, by_new = bind_new(channel, exchange, "copy"), bind_new(channel, exchange, "new")
+    send(channel, queue, b"poison", headers={"CC": ["copy"]})
+    channel.basic_reject(get(channel, queue).tag, requeue=False)
+    reached, missed = (by_new, by_copy) if replaced else (by_copy, by_new)
+    assert get(channel, reached).properties.headers["CC"] == ["copy"]
+    assert drain(channel, missed) == []
+
+
 def test_messages_expire_without_a_consumer(channel: Channel, queue: str) -> None:
     by_queue = declare(channel, {"x-message-ttl": 100, **dead_letters_to(queue)})
     by_message = declare(channel, dead_letters_to(queue))

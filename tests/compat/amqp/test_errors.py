@@ -64,6 +64,7 @@ MISTAKES: dict[str, tuple[int, Call]] = {
     "routing key alone": (406, lambda c, _: declare(c, {"x-dead-letter-routing-key": "key"})),
     "invalid expiration": (406, lambda c, q: send(c, q, b"", expiration="soon")),
     "invalid x-match": (406, lambda c, q: c.queue_bind(q, "amq.match", "", {"x-match": "some"})),
+    "CC as text": (406, lambda c, q: send(c, q, b"", headers={"CC": "other"})),
     "unknown delivery tag": (406, lambda c, _: c.basic_ack(7)),
     "ack twice": (406, ack_twice),
     "delete if empty": (406, lambda c, q: (send(c, q, b""), c.queue_delete(q, if_empty=True))),
@@ -81,7 +82,8 @@ MISTAKES: dict[str, tuple[int, Call]] = {
 # The reply code, the words that name the feature, and a use of it.
 REFUSED: list[tuple[int, str, Call]] = [
     (540, "tx transactions", lambda c, _: c.tx_select()),
-    (406, "CC and BCC", lambda c, q: send(c, q, b"", headers={"BCC": ["other"]})),
+    (406, "257 routing keys", lambda c, q: send(c, q, b"", headers={"BCC": ["key"] * 257})),
+    (406, "255 bytes", lambda c, q: send(c, q, b"", headers={"CC": ["k" * 256]})),
     (406, "x-delayed-message", lambda c, _: declare_exchange(c, "x-delayed-message")),
     (406, "x-priority", lambda c, q: Inbox(c, q, arguments={"x-priority": 5})),
     (406, "x-stream-offset", lambda c, q: Inbox(c, q, arguments={"x-stream-offset": "first"})),

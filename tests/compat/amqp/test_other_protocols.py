@@ -44,3 +44,10 @@ def test_a_consumer_is_told_of_the_headers_that_amqp_cannot_carry(
     _, properties, body = get(channel, queue)
     expected = {"large": "x" * 100_000, "x-tidelog-omitted-headers": 2}
     assert (properties.headers, body) == (expected, record.value)
+
+
+def test_a_kafka_consumer_cannot_see_bcc(channel: Channel, queue: str, rdkafka: Rdkafka) -> None:
+    send(channel, queue, b"memo", headers={"CC": ["visible"], "BCC": ["hidden"]})
+    (record,) = rdkafka.consume(queue, 1)
+    stored = b"".join(value for _, value in record.headers)
+    assert (b"visible" in stored, b"hidden" in stored) == (True, False)

@@ -9,6 +9,7 @@ from harness.amqp import (
     bind_new,
     bodies,
     closes,
+    declare,
     declare_exchange,
     drain,
     get,
@@ -231,3 +232,28 @@ def test_an_alternate_exchange_gets_the_unroutable_messages(channel: Channel) ->
     queue = bind_new(channel, alternate)
     channel.basic_publish(exchange, "unknown", b"stray", mandatory=True)
     assert get(channel, queue).body == b"stray"
+
+
+@pytest.mark.parametrize("kind", ["default", "direct", "topic"])
+def test_cc_and_bcc_copy_a_message_once_to_each_queue(channel: Channel, kind: str) -> None:
+    to, copy, blind = queues = [declare(channel) for _ in range(3)]
+    exchange = "" if kind == "default" else declare_exchange(channel, kind)
+    for queue in queues if exchange else []:
+        channel.queue_bind(queue, exchange, queue)
+    visible = {"CC": [copy, to, "nowhere", 7]}
+    properties = pika.BasicProperties(headers={**visible, "BCC": [blind, copy]})
+    channel.basic_publish(exchange, to, b"memo", properties)
+    for queue in queues:
+        method, received, body = get(channel, queue)
+        assert (method.routing_key, received.headers, body) == (to, visible, b"memo")
+        assert method.message_count == 0
+
+
+def test_a_message_that_only_bcc_routes_is_not_unroutable(channel: Channel, queue: str) -> None:
+    alternate = declare_exchange(channel, "fanout")
+    exchange = declare_exchange(channel, "direct", arguments={"alternate-exchange": alternate})
+    strays = bind_new(channel, alternate)
+    channel.queue_bind(queue, exchange, "known")
+    properties = pika.BasicProperties(headers={"BCC": ["known"]})
+    channel.basic_publish(exchange, "unknown", b"memo", properties, mandatory=True)
+    assert (drain(channel, queue), drain(channel, strays)) == ([b"memo"], [])

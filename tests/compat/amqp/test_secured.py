@@ -7,7 +7,7 @@ from typing import Any
 import amqp
 import pika
 import pytest
-from harness.amqp import Channel, Inbox, Pika, closes, get, ready, send
+from harness.amqp import Channel, Inbox, Pika, closes, declare, get, ready, send
 from harness.logins import Login
 from harness.marks import slow_except
 from harness.processes import wait_until
@@ -158,6 +158,26 @@ def test_an_operation_needs_each_of_its_rights(
         with closes(denied, 403):
             call(denied, name)
     call(channel_with(rights), name)
+
+
+@pytest.mark.parametrize(("header", "exchange"), [("CC", ""), ("BCC", "amq.direct")])
+def test_a_message_reaches_no_queue_if_one_of_its_copies_is_not_allowed(
+    cluster: SecuredTidelog, clients: Pika, channel: Channel, header: str, exchange: str
+) -> None:
+    allowed, forbidden = queues = [declare(channel), declare(channel)]
+    login = cluster.new_login("PLAIN token")
+    grant(cluster, login, allowed, ["write topic N", "write topic exchange.amq.direct"])
+    if exchange:
+        for queue in queues:
+            channel.queue_bind(queue, exchange, queue)
+        denial = acl(login.principal, "write", "topic", forbidden, permission="deny")
+        cluster.security("CreateAcls", acls=[denial])
+    sender = log_in(clients, login)
+    sender.basic_publish(exchange, allowed, b"alone")
+    with closes(sender, 403, forbidden):
+        properties = pika.BasicProperties(headers={header: [forbidden]})
+        sender.basic_publish(exchange, allowed, b"copied", properties)
+    assert [ready(channel, queue) for queue in queues] == [1, 0]
 
 
 @pytest.mark.slow

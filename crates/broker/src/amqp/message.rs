@@ -36,11 +36,6 @@ pub(super) fn to_record(
         headers.push(RecordHeader { name: name.to_owned(), value: Some(value) })
     };
     for (name, value) in properties.headers.iter().flat_map(Table::iter) {
-        if ["CC", "BCC"].contains(&name) {
-            return Err(Fault::precondition(
-                "Tidelog does not support routing by the headers CC and BCC",
-            ));
-        }
         // A client that publishes a dead letter again must not pass on the broker's own notes.
         // The priority is that of the properties, and not that of a header copied from a delivery.
         if !is_internal_header(name) && name != queue::PRIORITY {

@@ -18,6 +18,7 @@ mod arguments;
 mod bindings;
 mod channel;
 mod connection;
+mod extra_keys;
 mod fault;
 mod handshake;
 mod header_frame;

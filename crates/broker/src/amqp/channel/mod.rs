@@ -2,6 +2,7 @@
 
 mod consume;
 mod publish;
+mod routed;
 mod topology;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use self::consume::Consuming;
 pub(super) use self::consume::{ACK_TIMEOUT, channel_of_consumer};
 pub(super) use self::publish::Published;
 use self::publish::Publishing;
+use self::routed::Address;
 use super::fault::Fault;
 use super::handshake::Opened;
 use super::transport::Outbox;
@@ -135,7 +137,7 @@ impl Channel {
             }
             Method::BasicPublish { exchange, routing_key, mandatory, .. } => {
                 cx.queues.authorize_publish(&cx.name(&exchange), &routing_key)?;
-                self.publishing.begin(exchange, routing_key, mandatory);
+                self.publishing.begin(Address { exchange, routing_key, is_mandatory: mandatory });
                 Ok(None)
             }
             Method::BasicAck { delivery_tag, multiple } => {

@@ -1,27 +1,21 @@
-//! Assembles the messages that a client publishes, routes them, and confirms them.
+//! Assembles the messages that a client publishes, sends them, and confirms them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::FutureExt;
-use tidelog_amqp::{Method, Payload, Properties, ReplyCode};
-use tidelog_core::auth::Principal;
-use tidelog_core::config::AuthorizationMode;
+use tidelog_amqp::{Method, Payload, ReplyCode};
 use tidelog_core::limits::{self, Backoff};
 use tidelog_core::{Error, Reservation};
 use tidelog_types::ErrorCode;
 use tokio::time::Instant;
 
-use super::{Channel, Context, REPLY_TO};
+use super::routed::Address;
+use super::{Channel, Context};
 use crate::amqp::fault::Fault;
-use crate::amqp::header_frame;
-use crate::amqp::message::to_record;
 
 pub(super) const BASIC_PUBLISH: (u16, u16) = (60, 40);
-
-/// How often at most an unroutable message makes a connection check that its bindings are current.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The publishing side of a channel.
 #[derive(Debug, Default)]
@@ -35,9 +29,7 @@ pub(super) struct Publishing {
 /// A message whose frames are arriving.
 #[derive(Debug)]
 struct Incoming {
-    exchange: String,
-    routing_key: String,
-    is_mandatory: bool,
+    address: Address,
     /// For how long the broker has been ready to read its frames.
     waited: Duration,
     content: Option<Content>,
@@ -67,14 +59,8 @@ pub(in crate::amqp) struct Published {
 }
 
 impl Publishing {
-    pub(super) fn begin(&mut self, exchange: String, routing_key: String, is_mandatory: bool) {
-        self.incoming = Some(Incoming {
-            exchange,
-            routing_key,
-            is_mandatory,
-            waited: Duration::ZERO,
-            content: None,
-        });
+    pub(super) fn begin(&mut self, address: Address) {
+        self.incoming = Some(Incoming { address, waited: Duration::ZERO, content: None });
     }
 
     pub(super) const fn expects_content(&self) -> bool {
@@ -190,35 +176,10 @@ impl Channel {
     }
 
     async fn publish(&mut self, cx: &mut Context, incoming: Incoming) -> Result<(), Fault> {
-        let Incoming { exchange, routing_key, is_mandatory, content, .. } = incoming;
-        let Content { properties: mut encoded, body, memory, .. } =
-            content.expect("the message is complete");
-        let (mut properties, body) = (Properties::decode(encoded.clone())?, body.freeze());
-        check_user(cx, &properties)?;
-        if properties.reply_to.as_deref() == Some(REPLY_TO.as_bytes()) {
-            let missing =
-                || Fault::precondition("the channel does not consume from amq.rabbitmq.reply-to");
-            properties.reply_to =
-                Some(self.consuming.reply_queue().ok_or_else(missing)?.to_owned().into());
-            encoded = properties.encode();
-        }
-        let record = to_record(&exchange, &routing_key, &properties, encoded, body.clone())?;
-        let name = cx.name(&exchange);
-        let mut sent = cx.queues.publish(&name, &record).await?;
-        if sent.is_none() && cx.refreshed_at.is_none_or(|time| time.elapsed() > REFRESH_INTERVAL) {
-            cx.queues.refresh().await?;
-            cx.refreshed_at = Some(Instant::now());
-            sent = cx.queues.publish(&name, &record).await?;
-        }
-        if sent.is_none() {
-            cx.queues.count_unroutable();
-        }
-        if sent.is_none() && is_mandatory {
-            let (code, text) = (ReplyCode::NoRoute as u16, ReplyCode::NoRoute.name().to_owned());
-            let method = Method::BasicReturn { code, text, exchange, routing_key };
-            let encoded = header_frame::encode(properties, cx.frame_bytes_max);
-            cx.outbox.push_message(self.number, &method, &encoded, &body);
-        }
+        let Content { properties, body, memory, .. } =
+            incoming.content.expect("the message is complete");
+        let routed = self.route(cx, incoming.address, properties, body.freeze()).await?;
+        let sent = routed.send(cx, self.number).await?;
         self.publishing.sequence = self.publishing.sequence.map(|last| last + 1);
         let (channel, sequence) = (self.number, self.publishing.sequence);
         self.publishing.unconfirmed.extend(sequence);
@@ -236,16 +197,6 @@ impl Channel {
 
 fn is_overflow(error: &Error) -> bool {
     error.error_code() == Ok(ErrorCode::QueueFull)
-}
-
-/// As in RabbitMQ, consumers can trust `user_id`.
-fn check_user(cx: &Context, properties: &Properties) -> Result<(), Fault> {
-    let Some(claimed) = &properties.user_id else { return Ok(()) };
-    match &cx.queues.session().caller().principal {
-        Principal::User(user) if user.as_bytes() == claimed => Ok(()),
-        Principal::Anonymous if cx.core.authorization() == AuthorizationMode::Off => Ok(()),
-        _ => Err(Fault::precondition("the user_id property is not the authenticated user")),
-    }
 }
 
 /// Waits for memory. The broker does not read meanwhile, which slows the client down.
