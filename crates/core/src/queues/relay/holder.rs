@@ -16,8 +16,8 @@ use tracing::debug;
 use super::Target;
 use super::credit::CreditGuard;
 use super::settle::settle;
-use crate::limits;
-use crate::queues::{Action, SettleOutcome};
+use crate::queues::{Action, SettleOutcome, interrupted};
+use crate::{Error, limits};
 
 /// The timeout of one round, so that an unavailable partition cannot delay the renewals in others
 /// until their leases end.
@@ -34,7 +34,10 @@ pub struct Held {
     receipt: Receipt,
     credit: Vec<CreditGuard>,
     on_drop: Action,
+    reply: Option<Reply>,
 }
+
+type Reply = oneshot::Sender<Result<SettleOutcome, Error>>;
 
 /// Tells the task when the last `Holder` and `Held` are gone.
 #[derive(Debug)]
@@ -60,6 +63,7 @@ struct State {
 struct Pending {
     settlement: (Receipt, Action),
     give_up_at: Instant,
+    reply: Option<Reply>,
     /// A record that goes back keeps its credit until it has, so that it is delivered again before
     /// the records behind it.
     _credit: Vec<CreditGuard>,
@@ -82,7 +86,7 @@ impl Holder {
 
     pub(crate) fn hold(&self, receipt: Receipt, credit: Vec<CreditGuard>) -> Held {
         self.0.0.state.locked().held.insert(key(&receipt), Instant::now());
-        Held { holder: self.clone(), receipt, credit, on_drop: Action::Return }
+        Held { holder: self.clone(), receipt, credit, on_drop: Action::Return, reply: None }
     }
 
     /// Waits until all settlements so far are committed, or have failed permanently.
@@ -116,6 +120,17 @@ impl Held {
         }
         self.on_drop = action;
     }
+
+    /// Like [`Held::settle`]. The future resolves once the settlement is committed or has failed.
+    pub fn settle_with_outcome(
+        mut self,
+        action: Action,
+    ) -> impl Future<Output = Result<SettleOutcome, Error>> + Send + use<> {
+        let (reply, outcome) = oneshot::channel();
+        self.reply = Some(reply);
+        self.settle(action);
+        async { outcome.await.unwrap_or_else(|_| Err(interrupted())) }
+    }
 }
 
 impl Drop for Held {
@@ -126,7 +141,8 @@ impl Drop for Held {
             (Instant::now() + limits::QUEUE_TIMEOUT, std::mem::take(&mut self.credit));
         let mut state = shared.state.locked();
         state.held.remove(&key(&self.receipt));
-        state.pending.push(Pending { settlement: (self.receipt, action), give_up_at, _credit });
+        let (settlement, reply) = ((self.receipt, action), self.reply.take());
+        state.pending.push(Pending { settlement, give_up_at, reply, _credit });
         shared.changed.notify_one();
     }
 }
@@ -162,9 +178,13 @@ async fn run(queue: Target, shared: Arc<Shared>) {
                         && !queue.core.is_stopping() =>
                 {
                     retried.push(pending);
+                    continue;
                 }
                 Err(err) => debug!(queue = %queue.queue.name, %err, "cannot settle a record"),
                 Ok(_) => {}
+            }
+            if let Some(reply) = pending.reply {
+                drop(reply.send(result.clone()));
             }
         }
         for ((receipt, _), result) in settlements.iter().zip(&results) {
