@@ -313,7 +313,7 @@ async fn bind_optional(
 async fn serve_optional(core: Arc<Core>, name: Endpoint, acceptor: Acceptor) {
     match name {
         Endpoint::Kafka => acceptor.serve_each(core, kafka::serve).await,
-        Endpoint::Amqp => acceptor.serve_each(core, amqp::serve).await,
+        Endpoint::Amqp => amqp::serve(core, acceptor).await,
         Endpoint::Sqs => {
             let tasks = sqs::MoveTasks::default();
             acceptor.serve_each(core, move |core, it| sqs::serve(core, tasks.clone(), it)).await;

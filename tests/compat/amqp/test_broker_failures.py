@@ -1,6 +1,7 @@
 """What AMQP clients see when a broker is killed."""
 
 import json
+import time
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -95,6 +96,39 @@ def test_without_a_quorum_no_publish_looks_successful(own_cluster: Tidelog, clie
         send(confirmed, queue, b"nacked")
     with closes(plain, 541):
         plain.connection.process_data_events()
+
+
+def test_a_commit_survives_the_leader_and_then_its_own_broker(
+    own_cluster: Tidelog, clients: Pika
+) -> None:
+    queue = declare(clients.channel())
+    leader, own, other = roles(own_cluster, queue)
+    tx = clients.channel(own, heartbeat=0)
+    send(tx, queue, b"input")
+    tx.tx_select()
+    tx.basic_ack(get(tx, queue).tag)
+    send(tx, queue, b"output")
+    own_cluster.brokers[leader].kill()
+    tx.tx_commit()
+    own_cluster.brokers[own].kill()
+    own_cluster.start(leader)
+    channel = clients.channel(other, heartbeat=0)
+    assert get(channel, queue, auto_ack=True).body == b"output"
+    # A lost ack would show only when the killed broker's lease ends.
+    time.sleep(15)
+    assert drain(channel, queue) == []
+
+
+def test_without_a_quorum_an_ack_is_not_committed(own_cluster: Tidelog, clients: Pika) -> None:
+    tx = clients.channel(heartbeat=0)
+    queue = declare(tx)
+    send(tx, queue, b"input")
+    tx.tx_select()
+    tx.basic_ack(get(tx, queue).tag)
+    for broker in (2, 3):
+        own_cluster.brokers[broker].kill()
+    with closes(tx, 541, "the transaction may be committed in part"):
+        tx.tx_commit()
 
 
 def test_queues_bindings_and_acks_survive_a_full_restart(

@@ -27,6 +27,14 @@ def ack_twice(channel: Channel, queue: str) -> None:
     channel.basic_ack(tag)
 
 
+def ack_twice_in_a_transaction(channel: Channel, queue: str) -> None:
+    send(channel, queue, b"once")
+    tag = get(channel, queue).tag
+    channel.tx_select()
+    channel.basic_ack(tag)
+    channel.basic_ack(tag)
+
+
 def delete_bound_exchange(channel: Channel, queue: str) -> None:
     exchange = declare_exchange(channel, "direct")
     channel.queue_bind(queue, exchange)
@@ -65,6 +73,11 @@ MISTAKES: dict[str, tuple[int, Call]] = {
     "invalid expiration": (406, lambda c, q: send(c, q, b"", expiration="soon")),
     "invalid x-match": (406, lambda c, q: c.queue_bind(q, "amq.match", "", {"x-match": "some"})),
     "CC as text": (406, lambda c, q: send(c, q, b"", headers={"CC": "other"})),
+    "commit without tx.select": (406, lambda c, _: c.tx_commit()),
+    "roll back without tx.select": (406, lambda c, _: c.tx_rollback()),
+    "confirms after tx.select": (406, lambda c, _: (c.tx_select(), c.confirm_delivery())),
+    "tx.select after confirms": (406, lambda c, _: (c.confirm_delivery(), c.tx_select())),
+    "ack twice in a transaction": (406, ack_twice_in_a_transaction),
     "unknown delivery tag": (406, lambda c, _: c.basic_ack(7)),
     "ack twice": (406, ack_twice),
     "delete if empty": (406, lambda c, q: (send(c, q, b""), c.queue_delete(q, if_empty=True))),
@@ -81,7 +94,6 @@ MISTAKES: dict[str, tuple[int, Call]] = {
 
 # The reply code, the words that name the feature, and a use of it.
 REFUSED: list[tuple[int, str, Call]] = [
-    (540, "tx transactions", lambda c, _: c.tx_select()),
     (406, "257 routing keys", lambda c, q: send(c, q, b"", headers={"BCC": ["key"] * 257})),
     (406, "255 bytes", lambda c, q: send(c, q, b"", headers={"CC": ["k" * 256]})),
     (406, "x-delayed-message", lambda c, _: declare_exchange(c, "x-delayed-message")),

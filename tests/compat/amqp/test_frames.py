@@ -163,6 +163,19 @@ def test_headers_that_exceed_the_consumers_frames_are_left_out_and_counted(
     assert [get(channel, queue).properties.headers for _ in sent] == sent
 
 
+@pytest.mark.tidelog_only
+def test_methods_behind_a_commit_are_answered_after_it(wire: Wire, queue: str) -> None:
+    wire.open()
+    wire.call(method(spec.Tx.Select()))
+    publish = method(spec.Basic.Publish(routing_key=queue)) + header(0)
+    commit = publish + method(spec.Tx.Commit())
+    inspect = method(spec.Queue.Declare(queue=queue, passive=True))
+    wire.socket.sendall(commit + publish + method(spec.Tx.Rollback()) + commit + inspect)
+    *ends, declared = (wire.read().method for _ in range(4))
+    assert [end.NAME for end in ends] == ["Tx.CommitOk", "Tx.RollbackOk", "Tx.CommitOk"]
+    assert declared.message_count == 2
+
+
 @pytest.mark.slow
 def test_mutated_frames_leave_the_broker_serving(clients: Pika, channel: Channel) -> None:
     queue, generator = declare(channel), random.Random(1)

@@ -221,6 +221,22 @@ def test_a_revocation_stops_a_running_consumer(
         wait_until(inbox.channel.basic_qos, "the refusal")
 
 
+def test_a_commit_writes_nothing_if_a_permission_was_revoked(
+    cluster: SecuredTidelog, clients: Pika, channel: Channel
+) -> None:
+    queues, login = [declare(channel), declare(channel)], cluster.new_login("PLAIN token")
+    _, revoked = (grant(cluster, login, queue, ["write topic N"]) for queue in queues)
+    tx = log_in(clients, login).connection.channel()
+    tx.tx_select()
+    for queue in queues:
+        send(tx, queue, b"held")
+    tx.basic_qos()
+    cluster.security("DeleteAcls", filters=revoked)
+    with closes(tx, 403):
+        tx.tx_commit()
+    assert [ready(channel, queue) for queue in queues] == [0, 0]
+
+
 def test_an_updated_token_replaces_the_old_one_for_running_consumers(
     cluster: SecuredTidelog, clients: Pika, channel: Channel, queue: str
 ) -> None:

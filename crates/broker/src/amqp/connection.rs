@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt, join_all};
 use futures_util::stream::StreamExt;
 use tidelog_amqp::{Frame, Method, Payload, ReplyCode};
 use tidelog_core::queues::ConsumerEvent;
-use tidelog_core::{Authenticator, Core, Endpoint, Error, limits};
+use tidelog_core::{Authenticator, Budget, Core, Endpoint, Error, limits};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::debug;
@@ -17,7 +17,7 @@ use super::channel::{Channel, Context, Published, channel_of_consumer};
 use super::fault::{Ended, Fault};
 use super::handshake::{self, Opened};
 use super::transport::{Frames, Outbox};
-use crate::listener::Accepted;
+use crate::listener::{Accepted, Acceptor};
 
 /// While this many publishes are pending, the broker stops reading.
 const PUBLISHES_MAX: usize = 4_096;
@@ -48,14 +48,21 @@ struct Connection<'a> {
     events: mpsc::Receiver<ConsumerEvent>,
 }
 
+/// Serves the connections of the AMQP listener.
+pub(crate) async fn serve(core: Arc<Core>, acceptor: Acceptor) {
+    let budget = Budget::new(core.config().limits.receive_bytes.0 as usize);
+    let serve = move |core, accepted| serve_connection(core, Arc::clone(&budget), accepted);
+    acceptor.serve_each(core, serve).await;
+}
+
 /// Serves a connection until the client or the broker ends it.
-pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
+async fn serve_connection(core: Arc<Core>, transaction_budget: Arc<Budget>, accepted: Accepted) {
     let authenticator = Authenticator::new(Arc::clone(&core), Endpoint::Amqp, accepted.transport());
     let Accepted { io, peer, permit: _permit, .. } = accepted;
     let ((reading, writing), outbox) = (tokio::io::split(io), Arc::new(Outbox::default()));
     let mut frames = Frames::new(reading);
     let serve = async {
-        let ended = run(&core, &authenticator, &mut frames, &outbox).await;
+        let ended = run(&core, &authenticator, transaction_budget, &mut frames, &outbox).await;
         let (peer, reason) = (peer.map(tracing::field::display), ended.reason());
         debug!(peer, reason, "closing an AMQP connection");
         say_goodbye(&core, ended, &mut frames, &outbox).await;
@@ -78,6 +85,7 @@ pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
 async fn run(
     core: &Arc<Core>,
     authenticator: &Authenticator,
+    transaction_budget: Arc<Budget>,
     frames: &mut Frames,
     outbox: &Arc<Outbox>,
 ) -> Ended {
@@ -86,7 +94,7 @@ async fn run(
         handshake::open(core, authenticator, frames, outbox),
     );
     let mut connection = match opened.await {
-        Ok(Ok(opened)) => Connection::new(core, authenticator, opened, outbox),
+        Ok(Ok(opened)) => Connection::new(core, authenticator, opened, outbox, transaction_budget),
         Ok(Err(ended)) => return ended,
         Err(_) => return Ended::Broken("the handshake timed out".to_owned()),
     };
@@ -139,9 +147,10 @@ impl<'a> Connection<'a> {
         authenticator: &'a Authenticator,
         opened: Opened,
         outbox: &Arc<Outbox>,
+        transaction_budget: Arc<Budget>,
     ) -> Self {
         let (sender, events) = mpsc::channel(1);
-        let cx = Context::new(core, &opened, outbox, sender);
+        let cx = Context::new(core, &opened, outbox, transaction_budget, sender);
         Self {
             cx,
             authenticator,
@@ -292,8 +301,7 @@ impl<'a> Connection<'a> {
     async fn close_channel(&mut self, number: u16) -> Option<Fault> {
         self.cx.finish_publishes().await;
         let mut channel = self.channels.remove(&number)??;
-        let (own, others) = self.cx.published.drain(..).partition(|it| it.channel == number);
-        self.cx.published = others;
+        let own = self.cx.take_published(number);
         let lost = channel.confirm(&self.cx, own).err();
         channel.close().await;
         lost

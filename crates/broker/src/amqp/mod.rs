@@ -9,6 +9,8 @@
 //!
 //! - A publish is confirmed only when all its copies are on disk at a quorum. Without confirms, a
 //!   failed publish closes its channel, and closing waits for the pending ones.
+//! - A transaction has no effect before its commit. The commit is confirmed only when its messages,
+//!   and after them its acks, are on disk at a quorum.
 //! - A channel's messages enter each queue in the order in which they were published.
 //! - A method that reports on a queue sees the connection's earlier publishes and the channel's acks.
 //! - A message is acked automatically only after it has been written to the socket.

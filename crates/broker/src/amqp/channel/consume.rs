@@ -1,6 +1,7 @@
 //! Delivers messages to a channel's consumers, and tracks them until they are acked.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -90,21 +91,31 @@ impl Consuming {
         multiple: bool,
         action: &Action,
     ) -> Result<Option<Method>, Fault> {
-        if !(self.unacked.contains_key(&tag) || (multiple && tag == 0)) {
-            return Err(Fault::precondition(format!("unknown delivery tag {tag}")));
-        }
-        let tags = match (multiple, tag) {
-            (true, 0) => 0..=u64::MAX,
-            (true, _) => 0..=tag,
-            (false, _) => tag..=tag,
-        };
+        let tags = self.tags(tag, multiple)?;
         while let Some(tag) = self.unacked.range(tags.clone()).next().map(|(tag, _)| *tag) {
-            self.unacked
-                .remove(&tag)
-                .into_iter()
-                .for_each(|(held, ..)| held.settle(action.clone()));
+            self.take_unacked(tag).into_iter().for_each(|held| held.settle(action.clone()));
         }
         Ok(None)
+    }
+
+    /// The tags that an ack or a nack covers.
+    pub(super) fn tags(&self, tag: u64, multiple: bool) -> Result<RangeInclusive<u64>, Fault> {
+        match (multiple, tag) {
+            (true, 0) => Ok(0..=u64::MAX),
+            _ if !self.unacked.contains_key(&tag) => {
+                Err(Fault::precondition(format!("unknown delivery tag {tag}")))
+            }
+            (true, _) => Ok(0..=tag),
+            (false, _) => Ok(tag..=tag),
+        }
+    }
+
+    pub(super) fn unacked_in(&self, tags: RangeInclusive<u64>) -> impl Iterator<Item = u64> {
+        self.unacked.range(tags).map(|(tag, _)| *tag)
+    }
+
+    pub(super) fn take_unacked(&mut self, tag: u64) -> Option<Held> {
+        self.unacked.remove(&tag).map(|(held, ..)| held)
     }
 
     pub(super) async fn cancel(&mut self, tag: &str) {

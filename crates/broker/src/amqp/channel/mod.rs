@@ -1,9 +1,11 @@
 //! One channel of a connection. `publish`, `consume` and `topology` hold its three groups of methods.
+//! `routed` finds the queues of a message, and `transaction` delays publishes and acks until a commit.
 
 mod consume;
 mod publish;
 mod routed;
 mod topology;
+mod transaction;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,7 @@ pub(super) use self::consume::{ACK_TIMEOUT, channel_of_consumer};
 pub(super) use self::publish::Published;
 use self::publish::Publishing;
 use self::routed::Address;
+use self::transaction::Transaction;
 use super::fault::Fault;
 use super::handshake::Opened;
 use super::transport::Outbox;
@@ -33,11 +36,13 @@ pub(super) struct Context {
     pub(super) core: Arc<Core>,
     pub(super) queues: Queues,
     pub(super) outbox: Arc<Outbox>,
-    /// The pending publishes, and the results that their channels have not seen yet.
+    /// The pending publishes and commits, and the results that their channels have not seen yet.
     pub(super) publishes: FuturesUnordered<BoxFuture<'static, Published>>,
     pub(super) published: Vec<Published>,
     /// The part of the broker's receive budget that this connection may hold.
     receive_share: Arc<Budget>,
+    /// The memory for the uncommitted messages of all connections.
+    transaction_budget: Arc<Budget>,
     /// Any name in the virtual host.
     scope: QualifiedName,
     events: mpsc::Sender<ConsumerEvent>,
@@ -53,6 +58,9 @@ pub(super) struct Channel {
     number: u16,
     publishing: Publishing,
     consuming: Consuming,
+    /// The open transaction, from `tx.select` on.
+    transaction: Option<Transaction>,
+    is_committing: bool,
     /// The queue that an empty name stands for.
     last_declared: String,
 }
@@ -62,6 +70,7 @@ impl Context {
         core: &Arc<Core>,
         opened: &Opened,
         outbox: &Arc<Outbox>,
+        transaction_budget: Arc<Budget>,
         events: mpsc::Sender<ConsumerEvent>,
     ) -> Self {
         Self {
@@ -71,6 +80,7 @@ impl Context {
             publishes: FuturesUnordered::new(),
             published: Vec::new(),
             receive_share: Budget::new(core.config().limits.receive_bytes.0 as usize / 2),
+            transaction_budget,
             scope: QualifiedName::new(&opened.namespace, ""),
             events,
             frame_bytes_max: opened.frame_bytes_max,
@@ -87,6 +97,13 @@ impl Context {
         }
     }
 
+    /// Removes the results of one channel.
+    pub(super) fn take_published(&mut self, channel: u16) -> Vec<Published> {
+        let (own, others) = self.published.drain(..).partition(|result| result.channel == channel);
+        self.published = others;
+        own
+    }
+
     fn name(&self, name: &str) -> QualifiedName {
         self.scope.sibling(name)
     }
@@ -98,11 +115,16 @@ impl Channel {
             number,
             publishing: Publishing::default(),
             consuming: Consuming::default(),
+            transaction: None,
+            is_committing: false,
             last_declared: String::new(),
         }
     }
 
     pub(super) async fn handle(&mut self, cx: &mut Context, payload: Payload) -> Result<(), Fault> {
+        if self.is_committing {
+            self.await_commit(cx).await?;
+        }
         let (cause, handled) = match payload {
             Payload::Method(method) if !self.publishing.expects_content() => {
                 let cause = method.ids();
@@ -120,7 +142,7 @@ impl Channel {
         self.publishing.check_timeout(waited).and_then(|()| self.consuming.check_timeout())
     }
 
-    /// Cancels the consumers, and requeues the unacked messages.
+    /// Cancels the consumers, drops the open transaction, and requeues the unacked messages.
     pub(super) async fn close(self) {
         self.consuming.close().await;
     }
@@ -141,26 +163,27 @@ impl Channel {
                 Ok(None)
             }
             Method::BasicAck { delivery_tag, multiple } => {
-                self.consuming.settle(delivery_tag, multiple, &Action::Ack)
+                self.settle(delivery_tag, multiple, &Action::Ack)
             }
             // As in RabbitMQ 4.3, only `reject` counts against a delivery limit.
             Method::BasicNack { delivery_tag, multiple, requeue } => {
                 let action = requeue_or_reject(requeue, Action::Release { delay_ms: 0 });
-                self.consuming.settle(delivery_tag, multiple, &action)
+                self.settle(delivery_tag, multiple, &action)
             }
             Method::BasicReject { delivery_tag, requeue } => {
                 let retry = Action::Retry {
                     delay_ms: Some(0),
                     error: "an AMQP consumer requeued the message".to_owned(),
                 };
-                self.consuming.settle(delivery_tag, false, &requeue_or_reject(requeue, retry))
+                self.settle(delivery_tag, false, &requeue_or_reject(requeue, retry))
             }
             Method::BasicRecover { requeue: true } => {
-                self.consuming.settle(0, true, &Action::Release { delay_ms: 0 })?;
+                self.recover();
                 Ok(Some(Method::BasicRecoverOk {}))
             }
             Method::BasicRecoverAsync { requeue: true } => {
-                self.consuming.settle(0, true, &Action::Release { delay_ms: 0 })
+                self.recover();
+                Ok(None)
             }
             Method::BasicRecover { .. } | Method::BasicRecoverAsync { .. } => {
                 Err(Fault::not_implemented("basic.recover without requeue"))
@@ -192,6 +215,9 @@ impl Channel {
             }
             Method::BasicCancelOk { .. } | Method::ChannelFlowOk { .. } => Ok(None),
             Method::BasicGet { queue, no_ack, .. } => Box::pin(self.get(cx, &queue, no_ack)).await,
+            Method::ConfirmSelect { .. } if self.transaction.is_some() => {
+                Err(Fault::precondition("a transactional channel cannot use confirms"))
+            }
             Method::ConfirmSelect { no_wait } => {
                 self.publishing.select_confirms();
                 Ok((!no_wait).then_some(Method::ConfirmSelectOk {}))
@@ -203,9 +229,9 @@ impl Channel {
                 Err(Fault::not_implemented("channel.flow: use basic.qos"))
             }
             Method::AccessRequest { .. } => Ok(Some(Method::AccessRequestOk { ticket: 1 })),
-            Method::TxSelect {} | Method::TxCommit {} | Method::TxRollback {} => {
-                Err(Fault::not_implemented("tx transactions: use publisher confirms"))
-            }
+            Method::TxSelect {} => self.select_transactions(),
+            Method::TxCommit {} => Box::pin(self.commit(cx)).await,
+            Method::TxRollback {} => self.roll_back(),
             Method::ChannelOpen { .. } => {
                 Err(Fault::new(ReplyCode::ChannelError, "the channel is already open"))
             }

@@ -17,6 +17,9 @@ use crate::amqp::fault::Fault;
 
 pub(super) const BASIC_PUBLISH: (u16, u16) = (60, 40);
 
+pub(super) const SHARE_EXCEEDED: &str =
+    "the connection's unfinished and uncommitted messages exceed half of limits.receive_bytes";
+
 /// The publishing side of a channel.
 #[derive(Debug, Default)]
 pub(super) struct Publishing {
@@ -50,12 +53,18 @@ struct Memory {
     of_connection: Reservation,
 }
 
-/// The result of a publish.
+/// The result of a publish or of a commit.
 #[derive(Debug)]
 pub(in crate::amqp) struct Published {
     pub(in crate::amqp) channel: u16,
-    sequence: Option<u64>,
-    result: Result<(), Error>,
+    pub(super) outcome: Outcome,
+}
+
+#[derive(Debug)]
+pub(super) enum Outcome {
+    /// With the message's number, if the channel has confirms.
+    Message(Option<u64>, Result<(), Error>),
+    Commit(Result<(), Fault>),
 }
 
 impl Publishing {
@@ -69,6 +78,10 @@ impl Publishing {
 
     pub(super) fn select_confirms(&mut self) {
         self.sequence.get_or_insert(0);
+    }
+
+    pub(super) const fn has_confirms(&self) -> bool {
+        self.sequence.is_some()
     }
 
     /// A message that never ends would hold its memory forever.
@@ -128,7 +141,7 @@ impl Channel {
         self.publish(cx, incoming).await
     }
 
-    /// Confirms finished publishes. Without confirms, a failure is an error of the channel.
+    /// Confirms finished publishes and commits. Without confirms, a failure is an error of the channel.
     pub(in crate::amqp) fn confirm(
         &mut self,
         cx: &Context,
@@ -136,7 +149,18 @@ impl Channel {
     ) -> Result<(), Fault> {
         let (unconfirmed, mut acked, mut lost) =
             (&mut self.publishing.unconfirmed, Vec::new(), Ok(()));
-        for Published { sequence, result, .. } in results {
+        for Published { outcome, .. } in results {
+            let (sequence, result) = match outcome {
+                Outcome::Message(sequence, result) => (sequence, result),
+                Outcome::Commit(result) => {
+                    self.is_committing = false;
+                    lost = lost.and(result);
+                    if lost.is_ok() {
+                        cx.outbox.push(self.number, &Method::TxCommitOk {});
+                    }
+                    continue;
+                }
+            };
             sequence.inspect(|sequence| _ = unconfirmed.remove(sequence));
             match (sequence, result) {
                 (Some(sequence), Ok(())) => acked.push(sequence),
@@ -176,16 +200,24 @@ impl Channel {
     }
 
     async fn publish(&mut self, cx: &mut Context, incoming: Incoming) -> Result<(), Fault> {
-        let Content { properties, body, memory, .. } =
+        let Content { properties, mut body, memory, .. } =
             incoming.content.expect("the message is complete");
+        if self.transaction.is_some() && body.capacity() > body.len() {
+            // The buffer may be twice as large as the body, and only the body is accounted for.
+            body = BytesMut::from(&body[..]);
+        }
         let routed = self.route(cx, incoming.address, properties, body.freeze()).await?;
+        if let Some(transaction) = &mut self.transaction {
+            // This frees the receive budget, or an idle transaction could stall all producers.
+            return transaction.add_message(cx, routed, memory.of_connection);
+        }
         let sent = routed.send(cx, self.number).await?;
         self.publishing.sequence = self.publishing.sequence.map(|last| last + 1);
         let (channel, sequence) = (self.number, self.publishing.sequence);
         self.publishing.unconfirmed.extend(sequence);
         let published = move |result| {
             drop(memory);
-            Published { channel, sequence, result }
+            Published { channel, outcome: Outcome::Message(sequence, result) }
         };
         match sent {
             Some(sent) => cx.publishes.push(sent.map(published).boxed()),
@@ -204,8 +236,7 @@ async fn reserve(cx: &mut Context, memory: &mut Memory, bytes: usize) -> Result<
     if !memory.of_connection.grow(bytes) {
         cx.finish_publishes().await;
         if !memory.of_connection.grow(bytes) {
-            let text = "the connection's unfinished messages exceed half of limits.receive_bytes";
-            return Err(Fault::new(ReplyCode::ResourceError, text));
+            return Err(Fault::new(ReplyCode::ResourceError, SHARE_EXCEEDED));
         }
     }
     let mut waiting = None;

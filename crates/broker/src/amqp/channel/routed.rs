@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use prost::Message;
 use tidelog_amqp::{Method, Properties, ReplyCode};
 use tidelog_core::Error;
 use tidelog_core::auth::Principal;
 use tidelog_core::config::AuthorizationMode;
 use tidelog_core::queues::Routes;
-use tidelog_proto::v1::Record;
+use tidelog_proto::v1::{Record, RecordHeader};
 use tokio::time::Instant;
 
 use super::{Channel, Context, REPLY_TO};
@@ -20,6 +21,9 @@ use crate::amqp::message::to_record;
 
 /// How often at most an unroutable message makes a connection check that its bindings are current.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An estimate of the memory that even an empty message takes.
+const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
 /// The arguments of `basic.publish`.
 #[derive(Debug)]
@@ -84,6 +88,23 @@ impl Channel {
 }
 
 impl Routed {
+    /// Fails if one of the queues would refuse the message now, for a reason other than its length.
+    pub(super) fn check(&self) -> Result<(), Fault> {
+        Ok(self.routes.check(&self.record)?)
+    }
+
+    /// The bytes of the body and of the headers.
+    pub(super) fn content_bytes(&self) -> usize {
+        self.record.encoded_len()
+    }
+
+    /// An estimate of the memory that the message takes in addition to its content.
+    pub(super) fn overhead_bytes(&self) -> usize {
+        let headers = self.record.headers.capacity() * size_of::<RecordHeader>();
+        let returned = self.returned.as_deref().map_or(0, |(_, properties)| properties.len());
+        MESSAGE_OVERHEAD_BYTES + headers + returned + self.routes.memory_bytes()
+    }
+
     /// Queues the copies, or returns the message to its publisher. `None` means that it has no queue.
     pub(super) async fn send(
         self,
