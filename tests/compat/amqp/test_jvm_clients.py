@@ -23,7 +23,7 @@ def perf_test(java: Command, clients: Pika, queue: str, *args: str | int) -> str
     return run(command, timeout=5 * TIMEOUT_S).stdout
 
 
-def test_a_spring_service_routes_confirms_dead_letters_and_replies(
+def test_a_spring_service_routes_confirms_dead_letters_replies_and_commits(
     installed: Installed, clients: Pika, tmp_path: Path
 ) -> None:
     settings = {
@@ -35,7 +35,7 @@ def test_a_spring_service_routes_confirms_dead_letters_and_replies(
     command = [*installed.java("spring-amqp", "spring-amqp"), "billing.Billing"]
     command += [f"--spring.rabbitmq.{key}={value}" for key, value in settings.items()]
     expected = ["confirmed tea", "confirmed poison", "returned stray", "tea costs 3"]
-    expected += ["billed tea", "dead poison", "audited tea", "audited poison"]
+    expected += ["billed tea", "dead poison", "audited tea", "audited poison", "receipt committed"]
     with Process(command, tmp_path / "billing") as service:
 
         def events() -> list[str]:

@@ -8,8 +8,10 @@ import org.springframework.amqp.core.Queue;
 import org.springframework.amqp.core.QueueBuilder;
 import org.springframework.amqp.core.TopicExchange;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
+import org.springframework.amqp.rabbit.connection.CachingConnectionFactory;
 import org.springframework.amqp.rabbit.connection.CorrelationData;
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
+import org.springframework.amqp.rabbit.listener.SimpleMessageListenerContainer;
 import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
@@ -43,6 +45,8 @@ public class Billing {
                 billing,
                 new Queue("billing.dead"),
                 new Queue("prices"),
+                new Queue("payments"),
+                new Queue("receipts"),
                 BindingBuilder.bind(billing).to(shop).with("order.*"),
                 BindingBuilder.bind(audit).to(shop).with("order.#"));
     }
@@ -70,6 +74,33 @@ public class Billing {
         return product + " costs 3";
     }
 
+    /** Forwards payments in transactions. The first attempt fails after it has sent its receipt. */
+    @Bean
+    SimpleMessageListenerContainer payments(CachingConnectionFactory confirmed) {
+        // Spring refuses transactions on a connection with confirms.
+        CachingConnectionFactory plain =
+                new CachingConnectionFactory(confirmed.getHost(), confirmed.getPort());
+        RabbitTemplate template = new RabbitTemplate(plain);
+        template.setChannelTransacted(true);
+        SimpleMessageListenerContainer container = new SimpleMessageListenerContainer(plain);
+        container.setChannelTransacted(true);
+        container.setQueueNames("payments");
+        container.setMessageListener(
+                payment -> {
+                    boolean isRetry = payment.getMessageProperties().isRedelivered();
+                    template.convertAndSend("receipts", isRetry ? "committed" : "rolled back");
+                    if (!isRetry) {
+                        throw new IllegalStateException("the first attempt fails");
+                    }
+                });
+        return container;
+    }
+
+    @RabbitListener(queues = "receipts")
+    void file(String receipt) {
+        System.out.println("> receipt " + receipt);
+    }
+
     @Bean
     ApplicationRunner sendOrders(RabbitTemplate template) {
         return args -> {
@@ -82,6 +113,7 @@ public class Billing {
                     System.out.println("> " + outcome + " " + order);
                 }
             }
+            template.convertAndSend("payments", "3");
             System.out.println("> " + template.convertSendAndReceive("prices", "tea"));
         };
     }
