@@ -213,6 +213,11 @@ impl Core {
         &self.config.kafka
     }
 
+    /// `listener.amqp.consumer_timeout`, if it is set.
+    pub fn amqp_consumer_timeout(&self) -> Option<std::time::Duration> {
+        self.config.amqp_consumer_timeout.map(|timeout| timeout.0)
+    }
+
     /// Whether the console answers requests for `host`, a name or an address without a port.
     ///
     /// While anonymous clients have access, it answers only to known names. Otherwise a web page

@@ -1,6 +1,7 @@
 //! Interprets the arguments of declarations. An `x-` argument that Tidelog lacks is refused.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use tidelog_amqp::{ReplyCode, Table, Value};
 use tidelog_core::queues::{
@@ -12,6 +13,9 @@ use super::fault::Fault;
 
 /// The prefix of the queue attributes that record how the queue was declared.
 const DECLARED: &str = "amqp.";
+
+/// The queue argument with the milliseconds within which a delivery must be acked.
+const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 
 /// How often a quorum queue delivers a message again by default, as in RabbitMQ 4.
 const QUORUM_REDELIVERIES: u64 = 20;
@@ -58,6 +62,7 @@ pub(super) fn queue_settings(flags: Flags, arguments: &Table) -> Result<QueueSet
             ("x-expires", _) => settings.expires_ms = Some(number(name, value)?),
             ("x-max-length", _) => settings.length_max = Some(number(name, value)?),
             ("x-max-length-bytes", _) => settings.length_bytes_max = Some(number(name, value)?),
+            (CONSUMER_TIMEOUT, _) => _ = number(name, value)?,
             ("x-max-priority", _) => {
                 settings.priority_max = number(name, value)?.try_into().map_err(|_| {
                     Fault::precondition("invalid arg 'x-max-priority': it must be at most 255")
@@ -92,6 +97,12 @@ pub(super) fn queue_settings(flags: Flags, arguments: &Table) -> Result<QueueSet
         settings.attributes.insert(format!("{DECLARED}{name}"), flag.to_string());
     }
     Ok(settings)
+}
+
+/// The consumer timeout that a queue was declared with.
+pub(super) fn consumer_timeout(queue: &Queue) -> Option<Duration> {
+    let declared = queue.settings.attributes.get(&format!("{DECLARED}{CONSUMER_TIMEOUT}"))?;
+    declared.parse().ok().map(Duration::from_millis)
 }
 
 /// Checks that a declaration repeats the one that created the queue. A queue from another protocol

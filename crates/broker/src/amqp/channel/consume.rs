@@ -1,6 +1,6 @@
 //! Delivers messages to a channel's consumers, and tracks them until they are acked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -14,10 +14,11 @@ use tidelog_proto::v1::QueueDelivery;
 use tokio::time::Instant;
 
 use super::{Channel, Context, REPLY_TO};
+use crate::amqp::arguments::consumer_timeout;
 use crate::amqp::fault::Fault;
 use crate::amqp::message::Outgoing;
 
-/// How long a client may keep a message without acking it, as in RabbitMQ.
+/// How long a client may keep a message without acking it by default, as in RabbitMQ.
 pub(in crate::amqp) const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The most messages that wait for the socket, for a consumer that does not ack.
@@ -38,12 +39,21 @@ pub(in crate::amqp) const fn channel_of_consumer(id: u64) -> u16 {
 pub(super) struct Consuming {
     consumers: BTreeMap<u64, Subscription>,
     holders: BTreeMap<QueueId, Holder>,
-    /// By delivery tag, with the queue and the time of delivery.
-    unacked: BTreeMap<u64, (Held, QueueId, Instant)>,
+    /// By delivery tag, with the queue and the deadline of the ack.
+    unacked: BTreeMap<u64, (Held, QueueId, Option<Deadline>)>,
+    deadlines: BTreeSet<Deadline>,
     last_tag: u64,
     /// The limit of each new consumer, and that of the whole channel.
     prefetch: usize,
     shared_credit: Credit,
+}
+
+/// When a delivery must be acked. Each queue can have its own timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Deadline {
+    at: Instant,
+    tag: u64,
+    timeout: Duration,
 }
 
 #[derive(Debug)]
@@ -58,11 +68,12 @@ struct Subscription {
 
 impl Default for Consuming {
     fn default() -> Self {
-        let (consumers, holders, unacked) = Default::default();
+        let (consumers, holders, unacked, deadlines) = Default::default();
         Self {
             consumers,
             holders,
             unacked,
+            deadlines,
             last_tag: 0,
             prefetch: usize::MAX,
             shared_credit: Credit::new(usize::MAX),
@@ -115,7 +126,20 @@ impl Consuming {
     }
 
     pub(super) fn take_unacked(&mut self, tag: u64) -> Option<Held> {
-        self.unacked.remove(&tag).map(|(held, ..)| held)
+        let (held, _, deadline) = self.unacked.remove(&tag)?;
+        if let Some(deadline) = deadline {
+            self.deadlines.remove(&deadline);
+        }
+        Some(held)
+    }
+
+    fn await_ack(&mut self, cx: &Context, tag: u64, held: Held, queue: &QueueHandle) {
+        let timeout = consumer_timeout(queue.queue()).or(cx.core.amqp_consumer_timeout());
+        let timeout = timeout.unwrap_or(ACK_TIMEOUT);
+        let at = Instant::now().checked_add(timeout).filter(|_| !timeout.is_zero());
+        let deadline = at.map(|at| Deadline { at, tag, timeout });
+        self.deadlines.extend(deadline);
+        self.unacked.insert(tag, (held, queue.queue().id, deadline));
     }
 
     pub(super) async fn cancel(&mut self, tag: &str) {
@@ -135,10 +159,13 @@ impl Consuming {
     }
 
     pub(super) fn check_timeout(&self) -> Result<(), Fault> {
-        match self.unacked.first_key_value() {
-            Some((tag, (.., since))) if since.elapsed() > ACK_TIMEOUT => Err(Fault::precondition(
-                format!("delivery {tag} was not acknowledged within 30 minutes"),
-            )),
+        match self.deadlines.first() {
+            Some(Deadline { at, tag, timeout }) if *at < Instant::now() => {
+                Err(Fault::precondition(format!(
+                    "delivery {tag} timed out: it was not acknowledged within {} ms. Raise x-consumer-timeout or listener.amqp.consumer_timeout",
+                    timeout.as_millis()
+                )))
+            }
             _ => Ok(()),
         }
     }
@@ -159,7 +186,8 @@ impl Consuming {
                 consumed.chain(self.unacked.values().map(|(_, queue, _)| *queue)).collect();
             self.holders.retain(|id, _| used.contains(id));
         }
-        self.holders.entry(queue.queue().id).or_insert_with(|| queue.holder()).clone()
+        let new = || queue.holder().without_time_limit();
+        self.holders.entry(queue.queue().id).or_insert_with(new).clone()
     }
 }
 
@@ -286,7 +314,7 @@ impl Channel {
         if no_ack {
             cx.outbox.ack_when_written(held);
         } else {
-            self.consuming.unacked.insert(tag, (held, queue.queue().id, Instant::now()));
+            self.consuming.await_ack(cx, tag, held, queue);
         }
     }
 

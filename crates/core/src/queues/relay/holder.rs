@@ -57,6 +57,8 @@ struct State {
     flushes: Vec<oneshot::Sender<()>>,
     is_settling: bool,
     is_closed: bool,
+    /// Whether leases are renewed beyond [`LEASE_MAX`].
+    is_unlimited: bool,
 }
 
 #[derive(Debug)]
@@ -82,6 +84,13 @@ impl Holder {
         let shared = Arc::new(Shared::default());
         tokio::spawn(run(queue, Arc::clone(&shared)));
         Self(Arc::new(Handle(shared)))
+    }
+
+    /// Renews leases for longer than 12 hours. The caller must enforce a timeout of its own.
+    #[must_use]
+    pub fn without_time_limit(self) -> Self {
+        self.0.0.state.locked().is_unlimited = true;
+        self
     }
 
     pub(crate) fn hold(&self, receipt: Receipt, credit: Vec<CreditGuard>) -> Held {
@@ -209,7 +218,7 @@ impl State {
         self.is_settling = !pending.is_empty();
         let mut settlements: Vec<_> = pending.iter().map(|it| it.settlement.clone()).collect();
         if renews {
-            self.held.retain(|_, since| since.elapsed() < LEASE_MAX);
+            self.held.retain(|_, since| self.is_unlimited || since.elapsed() < LEASE_MAX);
             let lease_ms = limits::HELD_LEASE.as_millis() as u64;
             settlements.extend(self.held.keys().map(|&(partition, offset, lease_id)| {
                 (Receipt { partition, offset, lease_id }, Action::Renew { lease_ms })
