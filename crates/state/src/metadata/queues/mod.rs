@@ -102,6 +102,11 @@ impl QueueTables {
         self.share_groups.get(group)
     }
 
+    /// The Kafka share groups that have configs, sorted by name.
+    pub fn configured_share_groups(&self) -> impl Iterator<Item = &GroupName> {
+        self.share_groups.keys()
+    }
+
     fn insert(&mut self, queue: Queue) {
         self.names.insert(queue.name.clone(), queue.id);
         self.topics.insert((queue.topic, queue.id));
