@@ -85,5 +85,5 @@ pub use records::{Records, records};
 pub use shared::SharedBatch;
 pub use split::{Split, split};
 pub use stamp::{set_producer, stamp, stamp_in_place, vouch};
-pub use validate::{Rules, validate};
+pub use validate::{Invalid, Rules, validate, validate_each};
 pub use view::{Batch, BatchView, TimestampType};

@@ -57,6 +57,17 @@ impl Rules {
         }
     }
 
+    /// Checks a well-formed record of the uncompressed `records`.
+    fn check_record(&self, index: u32, record: &Span, records: &[u8]) -> Result<(), BatchError> {
+        if self.needs_keys && record.key.is_none() {
+            let reason = "has no key, which a compacted topic requires";
+            return Err(BatchError::Record { index, reason });
+        }
+        self.check_timestamp(index, record.timestamp)?;
+        self.check_size(index, record)?;
+        record.key.clone().map_or(Ok(()), |key| self.check_partition(index, &records[key]))
+    }
+
     fn check_size(&self, index: u32, record: &Span) -> Result<(), BatchError> {
         let (bytes, bytes_max) = (record.bytes(), self.record_bytes_max);
         if bytes > bytes_max {
@@ -88,6 +99,24 @@ impl Rules {
     }
 }
 
+/// Why [`validate_each`] rejected a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Invalid {
+    /// The error for the whole batch. As in Kafka, an invalid timestamp takes precedence over the
+    /// errors of earlier records.
+    pub error: BatchError,
+    /// The positions of the records that break a rule of the topic, in order, each with its error.
+    /// Empty if the batch is malformed or too large.
+    pub records: Vec<(u32, BatchError)>,
+}
+
+impl From<BatchError> for Invalid {
+    fn from(error: BatchError) -> Self {
+        Self { error, records: Vec::new() }
+    }
+}
+
 /// Validates the header and every record of a batch, and returns the batch to append.
 ///
 /// Compressed records are decompressed for the check, which can be slow, so do not call this on an
@@ -102,26 +131,35 @@ impl Rules {
 /// # Errors
 /// The first rule that the batch breaks. [`BatchError::error_code`] is the code for the response.
 pub fn validate(batch: Bytes, rules: &Rules) -> Result<Batch, BatchError> {
+    validate_each(batch, rules, 1).map_err(|invalid| invalid.error)
+}
+
+/// Like [`validate`], but continues after a record that breaks a rule of the topic, until it has
+/// found `invalid_max` such records (KIP-467).
+///
+/// # Errors
+/// See [`Invalid`].
+pub fn validate_each(batch: Bytes, rules: &Rules, invalid_max: usize) -> Result<Batch, Invalid> {
     let view = check_header(&batch, rules)?;
     let max_timestamp = match view.codec() {
-        Codec::None => validate_records(&view, view.records_bytes(), rules)?,
+        Codec::None => validate_records(&view, view.records_bytes(), rules, invalid_max)?,
         codec => {
             codec::check_framing(codec, view.records_bytes())?;
             let records =
                 codec::decompress(codec, view.records_bytes(), rules.decompressed_bytes_max)?;
-            validate_records(&view, &records, rules)?
+            validate_records(&view, &records, rules, invalid_max)?
         }
     };
     let (attributes, max_timestamp) = match rules.log_append_time {
         Some(now) => (view.attributes() | layout::LOG_APPEND_TIME_BIT, now),
-        None if max_timestamp == view.max_timestamp() => return Batch::new(batch),
+        None if max_timestamp == view.max_timestamp() => return Ok(Batch::new(batch)?),
         None => (view.attributes(), max_timestamp),
     };
     let mut batch = BytesMut::from(batch);
     layout::put(&mut batch, layout::ATTRIBUTES, attributes.to_be_bytes());
     layout::put(&mut batch, layout::MAX_TIMESTAMP, max_timestamp.0.to_be_bytes());
     layout::seal(&mut batch);
-    Batch::new(batch.freeze())
+    Ok(Batch::new(batch.freeze())?)
 }
 
 /// Validates each record of a batch, and returns the largest record timestamp.
@@ -133,23 +171,25 @@ fn validate_records(
     batch: &BatchView<'_>,
     records: &[u8],
     rules: &Rules,
-) -> Result<Timestamp, BatchError> {
+    invalid_max: usize,
+) -> Result<Timestamp, Invalid> {
     let mut walk = Walk::new(batch);
     let mut max_timestamp = Timestamp(i64::MIN);
+    let mut invalid = Vec::new();
     for (index, record) in (0..).zip(std::iter::from_fn(|| walk.step(records))) {
         let record = record?;
-        if rules.needs_keys && record.key.is_none() {
-            return Err(BatchError::Record {
-                index,
-                reason: "has no key, which a compacted topic requires",
-            });
-        }
-        rules.check_timestamp(index, record.timestamp)?;
-        rules.check_size(index, &record)?;
-        if let Some(key) = record.key {
-            rules.check_partition(index, &records[key])?;
+        if let Err(error) = rules.check_record(index, &record, records) {
+            invalid.push((index, error));
+            if invalid.len() >= invalid_max {
+                break;
+            }
         }
         max_timestamp = max_timestamp.max(record.timestamp);
     }
-    Ok(max_timestamp)
+    let untimely =
+        invalid.iter().find(|(_, error)| matches!(error, BatchError::TimestampOutOfRange { .. }));
+    match untimely.or(invalid.first()) {
+        Some((_, error)) => Err(Invalid { error: error.clone(), records: invalid }),
+        None => Ok(max_timestamp),
+    }
 }

@@ -142,3 +142,28 @@ fn a_record_without_a_timestamp_passes_any_bounds() {
     let untimed = [Sample { timestamp: -1, ..Sample::new("k", "v") }];
     batch::validate(build(&untimed, Codec::None, None), &bounded(100, 900)).unwrap();
 }
+
+#[test]
+fn every_invalid_record_is_named_up_to_the_limit() {
+    let mut samples = samples();
+    (samples[3].key, samples[49].key) = (None, None);
+    let mut rules = bounded(100, 899);
+    rules.needs_keys = true;
+    for codec in codecs() {
+        let named = |invalid_max| {
+            let invalid =
+                batch::validate_each(compressed(&samples, codec), &rules, invalid_max).unwrap_err();
+            let positions = Vec::from_iter(invalid.records.iter().map(|(index, _)| *index));
+            (invalid.error.error_code(), positions)
+        };
+        assert_eq!(named(10), (ErrorCode::InvalidTimestamp, vec![3, 20, 49]));
+        assert_eq!(named(1), (ErrorCode::InvalidRecord, vec![3]));
+    }
+}
+
+#[test]
+fn a_malformed_batch_names_no_record() {
+    let sent = compressed(&samples(), Codec::None);
+    let invalid = batch::validate_each(sent.slice(..sent.len() - 1), &bounded(0, 1), 10);
+    assert_eq!(invalid.unwrap_err().records, []);
+}
