@@ -19,7 +19,16 @@ pub trait Call: Message {
     type Response: Message;
 }
 
+/// Declares the APIs: first those of [`Request`], and then those that only [`AnyRequest`] has.
 macro_rules! apis {
+    ({ $($original:tt)* } { $($added:tt)* }) => {
+        keys! { $($original)* $($added)* }
+        original_requests! { $($original)* }
+        added_requests! { $($added)* }
+    };
+}
+
+macro_rules! keys {
     ($($api:ident = $number:literal, $versions:expr, flexible $flexible:expr,
         $request:ident -> $response:ident;)*) => {
         /// An API that Tidelog serves.
@@ -32,7 +41,18 @@ macro_rules! apis {
 
         impl ApiKey {
             /// All APIs, by ascending key.
-            pub const ALL: &'static [Self] = &[$(Self::$api,)*];
+            pub const ALL: &'static [Self] = &{
+                let mut all = [$(Self::$api,)*];
+                let (mut sorted, mut number) = (0, 0);
+                while sorted < all.len() {
+                    if let Some(api) = Self::from_number(number) {
+                        all[sorted] = api;
+                        sorted += 1;
+                    }
+                    number += 1;
+                }
+                all
+            };
 
             /// The key on the wire.
             #[must_use]
@@ -68,26 +88,6 @@ macro_rules! apis {
             }
         }
 
-        /// The body of any request. The enum is exhaustive, so adding an API without a handler
-        /// fails to compile.
-        #[derive(Clone, Debug, PartialEq, Eq)]
-        #[allow(missing_docs, reason = "the variants have Kafka's names")]
-        pub enum Request {
-            $($api(messages::$request),)*
-        }
-
-        impl Request {
-            /// The request's API.
-            #[must_use]
-            pub const fn api(&self) -> ApiKey {
-                match self { $(Self::$api(_) => ApiKey::$api,)* }
-            }
-
-            pub(crate) fn read(api: ApiKey, from: &mut Decoder) -> Result<Self, DecodeError> {
-                match api { $(ApiKey::$api => Wire::read(from).map(Self::$api),)* }
-            }
-        }
-
         $(impl Message for messages::$request {
             const API: ApiKey = ApiKey::$api;
         }
@@ -102,10 +102,71 @@ macro_rules! apis {
     };
 }
 
+macro_rules! original_requests {
+    ($($api:ident = $number:literal, $versions:expr, flexible $flexible:expr,
+        $request:ident -> $response:ident;)*) => {
+        /// The body of a request to one of the APIs that this crate was first released with.
+        /// Programs match the enum exhaustively, so later APIs are variants of [`AnyRequest`].
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[allow(missing_docs, reason = "the variants have Kafka's names")]
+        pub enum Request {
+            $($api(messages::$request),)*
+        }
+
+        impl Request {
+            /// The request's API.
+            #[must_use]
+            pub const fn api(&self) -> ApiKey {
+                match self { $(Self::$api(_) => ApiKey::$api,)* }
+            }
+
+            fn read(api: ApiKey, from: &mut Decoder) -> Result<Self, DecodeError> {
+                match api {
+                    $(ApiKey::$api => Wire::read(from).map(Self::$api),)*
+                    _ => unreachable!("`AnyRequest` reads {api} itself"),
+                }
+            }
+        }
+    };
+}
+
+macro_rules! added_requests {
+    ($($api:ident = $number:literal, $versions:expr, flexible $flexible:expr,
+        $request:ident -> $response:ident;)*) => {
+        /// The body of any request.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        #[allow(missing_docs, reason = "the variants have Kafka's names")]
+        pub enum AnyRequest {
+            /// A request to one of the APIs that this crate was first released with.
+            Original(Request),
+            $($api(messages::$request),)*
+        }
+
+        impl AnyRequest {
+            /// The request's API.
+            #[must_use]
+            pub const fn api(&self) -> ApiKey {
+                match self {
+                    Self::Original(request) => request.api(),
+                    $(Self::$api(_) => ApiKey::$api,)*
+                }
+            }
+
+            pub(crate) fn read(api: ApiKey, from: &mut Decoder) -> Result<Self, DecodeError> {
+                match api {
+                    $(ApiKey::$api => Wire::read(from).map(Self::$api),)*
+                    _ => Request::read(api, from).map(Self::Original),
+                }
+            }
+        }
+    };
+}
+
 /// Used as the first flexible version (KIP-482) of an API that has no flexible versions.
 const NEVER: i16 = i16::MAX;
 
-apis! {
+apis! {{
     Produce = 0, 3..=13, flexible 9, ProduceRequest -> ProduceResponse;
     Fetch = 1, 4..=16, flexible 12, FetchRequest -> FetchResponse;
     ListOffsets = 2, 1..=7, flexible 6, ListOffsetsRequest -> ListOffsetsResponse;
@@ -182,7 +243,13 @@ apis! {
         AlterShareGroupOffsetsRequest -> AlterShareGroupOffsetsResponse;
     DeleteShareGroupOffsets = 92, 0..=0, flexible 0,
         DeleteShareGroupOffsetsRequest -> DeleteShareGroupOffsetsResponse;
-}
+} {
+    // Add new APIs at the end, so that the variants of `ApiKey` keep their discriminants.
+    ListConfigResources = 74, 0..=1, flexible 0,
+        ListConfigResourcesRequest -> ListConfigResourcesResponse;
+    DescribeTopicPartitions = 75, 0..=0, flexible 0,
+        DescribeTopicPartitionsRequest -> DescribeTopicPartitionsResponse;
+}}
 
 impl ApiKey {
     /// The versions that an `ApiVersions` response lists for this API. For `Produce`, the range

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::decoder::{DecodeError, Decoder, ELEMENTS_MAX};
 use crate::encoder::{Encoder, Frame};
 use crate::wire::Wire;
-use crate::{ApiKey, Call, Message, Request};
+use crate::{AnyRequest, ApiKey, Call, Message, Request};
 
 /// The header of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,11 +22,11 @@ pub struct Header {
 /// A decoded request.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Decoded {
+pub struct Decoded<R = Request> {
     /// The header.
     pub header: Header,
     /// The body.
-    pub request: Request,
+    pub request: R,
     /// An estimate of the memory that serving the request needs, apart from its frame, in bytes.
     pub memory: usize,
 }
@@ -64,12 +64,24 @@ pub enum RequestError {
     },
 }
 
+/// Like [`decode_any_request`], but only for the APIs that [`Request`] has.
+///
+/// # Errors
+/// See [`RequestError`].
+pub fn decode_request(frame: Bytes) -> Result<Decoded, RequestError> {
+    let Decoded { header, request, memory } = decode_any_request(frame)?;
+    match request {
+        AnyRequest::Original(request) => Ok(Decoded { header, request, memory }),
+        added => Err(RequestError::UnsupportedApi(added.api().number())),
+    }
+}
+
 /// Decodes a request from a frame without its size prefix. Like Kafka, it ignores bytes after the
 /// body, which some releases of librdkafka send.
 ///
 /// # Errors
 /// See [`RequestError`].
-pub fn decode_request(frame: Bytes) -> Result<Decoded, RequestError> {
+pub fn decode_any_request(frame: Bytes) -> Result<Decoded<AnyRequest>, RequestError> {
     let mut from = Decoder::new(frame, ELEMENTS_MAX);
     let (key, version) = (i16::read(&mut from)?, i16::read(&mut from)?);
     let correlation_id = i32::read(&mut from)?;
@@ -82,7 +94,7 @@ pub fn decode_request(frame: Bytes) -> Result<Decoded, RequestError> {
     let client_id = Option::<String>::read(&mut from)?.unwrap_or_default();
     (from.version, from.is_flexible) = (version, api.is_flexible(version));
     from.tagged_fields(&mut |_, _| Ok(()))?;
-    let request = Request::read(api, &mut from);
+    let request = AnyRequest::read(api, &mut from);
     let request = request.map_err(|problem| RequestError::Body { api, version, problem })?;
     let header = Header { version, correlation_id, client_id };
     Ok(Decoded { header, request, memory: from.memory() })

@@ -30,11 +30,11 @@ mod schema;
 mod tests;
 mod wire;
 
-pub use api::{ApiKey, Call, Message, Request};
+pub use api::{AnyRequest, ApiKey, Call, Message, Request};
 pub use decoder::{DecodeError, ELEMENTS_MAX};
 pub use encoder::Frame;
 pub use frame::{
-    Decoded, Header, RequestError, decode_request, decode_response, encode_bare, encode_request,
-    encode_response,
+    Decoded, Header, RequestError, decode_any_request, decode_request, decode_response,
+    encode_bare, encode_request, encode_response,
 };
 pub use wire::{Float, Records, Uuid};

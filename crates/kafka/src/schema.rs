@@ -8,11 +8,14 @@
 /// name: Type [10..] tag 0,       a tagged field, left out if it has its default value
 /// name: Type [..=7] = -1,        with a default other than `Type::default()`
 /// ```
+///
+/// Mark a new struct `#[non_exhaustive]`, so that a later version of its API can add fields.
 macro_rules! structs {
-    ($($name:ident {
+    ($($(#[$attribute:meta])* $name:ident {
         $($field:ident: $type:ty $([$versions:expr] $(tag $tag:literal)?)? $(= $default:expr)?,)*
     })*) => {$(
         #[derive(Clone, Debug, PartialEq, Eq)]
+        $(#[$attribute])*
         pub struct $name {
             $(pub $field: $type,)*
         }

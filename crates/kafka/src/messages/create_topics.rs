@@ -1,7 +1,7 @@
 //! `CreateTopics`, versions 2 to 7.
 
-use crate::Uuid;
 use crate::schema::structs;
+use crate::{ApiKey, Message, Uuid};
 
 structs! {
     CreateTopicsRequest {
@@ -44,4 +44,26 @@ structs! {
         config_source: i8 = -1,
         is_sensitive: bool,
     }
+    /// [`CreateTopicsResponse`] with the tagged field that [`CreatableTopicResult`] lacks. Programs
+    /// construct that struct, so it cannot get another field.
+    #[non_exhaustive]
+    TaggedResponse {
+        throttle_time_ms: i32,
+        topics: Vec<TaggedResult>,
+    }
+    #[non_exhaustive]
+    TaggedResult {
+        name: String,
+        topic_id: Uuid [7..],
+        error_code: i16,
+        error_message: Option<String>,
+        topic_config_error_code: i16 [5..] tag 0,
+        num_partitions: i32 [5..] = -1,
+        replication_factor: i16 [5..] = -1,
+        configs: Option<Vec<CreatableTopicConfigs>> [5..] = Some(Vec::new()),
+    }
+}
+
+impl Message for TaggedResponse {
+    const API: ApiKey = ApiKey::CreateTopics;
 }

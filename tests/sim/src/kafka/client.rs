@@ -75,7 +75,10 @@ impl Client {
             let all: Vec<_> = api.versions().collect();
             (*api, if dice.percent(40) { *api.versions().end() } else { dice.pick(&all) })
         };
-        let mut versions: BTreeMap<_, _> = ApiKey::ALL.iter().map(&mut version).collect();
+        // The client sends none of the APIs that were declared later. Drawing their versions would
+        // change the run of every recorded seed.
+        let apis = ApiKey::ALL.iter().filter(|api| **api < ApiKey::ListConfigResources);
+        let mut versions: BTreeMap<_, _> = apis.map(&mut version).collect();
         // A client that names topics by id must learn the ids (KIP-516).
         if versions[&ApiKey::Produce].max(versions[&ApiKey::Fetch]) >= 13 {
             versions.insert(ApiKey::Metadata, versions[&ApiKey::Metadata].max(10));
