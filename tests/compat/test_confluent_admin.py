@@ -54,6 +54,31 @@ def test_a_topic_is_created_extended_and_deleted(rdkafka: Rdkafka) -> None:
     wait_until(lambda: topic not in rdkafka.topics(), "the topic to disappear")
 
 
+@pytest.mark.slow
+def test_each_of_many_topics_in_a_request_gets_its_own_result(rdkafka: Rdkafka) -> None:
+    # More topics than a broker admits concurrent admin calls.
+    admin, names = rdkafka.admin, [unique("many") for _ in range(70)]
+    created = admin.create_topics([NewTopic(name, 1, 1) for name in ["not a name", *names]])
+    with raises(KafkaError.TOPIC_EXCEPTION):
+        created.pop("not a name").result(TIMEOUT_S)
+    assert [future.result(TIMEOUT_S) for future in created.values()] == [None] * len(names)
+    wait_until(lambda: set(names) <= set(rdkafka.topics()), "the topics to appear")
+    for future in admin.delete_topics(names).values():
+        future.result(TIMEOUT_S)
+    wait_until(lambda: set(names).isdisjoint(rdkafka.topics()), "the topics to disappear")
+
+
+def test_authorized_operations_are_those_of_kafka(rdkafka: Rdkafka, topic: str, group: str) -> None:
+    admin, shared = rdkafka.admin, {"DESCRIBE", "DESCRIBE_CONFIGS", "ALTER_CONFIGS"}
+    cluster = admin.describe_cluster(include_authorized_operations=True).result(TIMEOUT_S)
+    on_cluster = {operation.name for operation in cluster.authorized_operations}
+    assert on_cluster == shared | {"CREATE", "ALTER", "CLUSTER_ACTION", "IDEMPOTENT_WRITE"}
+    rdkafka.commit(group, topic, 0)
+    described = result(admin.describe_consumer_groups([group], include_authorized_operations=True))
+    on_group = {operation.name for operation in described.authorized_operations}
+    assert on_group == shared | {"READ", "DELETE"}
+
+
 def test_a_topic_gets_the_replicas_that_it_asks_for(rdkafka: Rdkafka) -> None:
     topic = unique("assigned")
     result(rdkafka.admin.create_topics([NewTopic(topic, 2, replica_assignment=[[2], [3]])]))

@@ -9,7 +9,7 @@ from harness.rdkafka import Rdkafka, unique
 from harness.records import CODECS, Record, numbered, varied
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import NewTopic
-from kafka.errors import TopicAlreadyExistsError
+from kafka.errors import InvalidRecordError, TopicAlreadyExistsError
 
 
 def poll(consumer: KafkaConsumer, count: int) -> list[Record]:
@@ -67,3 +67,58 @@ def test_a_topic_is_created_once_and_deleted(rdkafka: Rdkafka) -> None:
             admin.create_topics([NewTopic(topic, 2, 3)])
         admin.delete_topics([topic])
         wait_until(lambda: topic not in admin.list_topics(), "the topic to disappear")
+
+
+@pytest.mark.parametrize("codec", [None, "gzip"])
+def test_only_the_invalid_records_of_a_batch_are_blamed(
+    rdkafka: Rdkafka, codec: str | None
+) -> None:
+    topic = rdkafka.create_topic(config={"cleanup.policy": "compact"})
+    producer = KafkaProducer(
+        bootstrap_servers=rdkafka.bootstrap, compression_type=codec, linger_ms=20_000
+    )
+    with closing(producer):
+        sent = [producer.send(topic, b"v" * 100, None if n in (3, 7) else b"k") for n in range(10)]
+        producer.flush(TIMEOUT_S)
+    assert all(future.failed() for future in sent)
+    blamed = [n for n, it in enumerate(sent) if isinstance(it.exception, InvalidRecordError)]
+    assert blamed == [3, 7]
+
+
+def test_partitions_are_described_in_pages(rdkafka: Rdkafka) -> None:
+    prefix = unique("topic")
+    first, missing, last = (f"{prefix}-{suffix}" for suffix in "abc")
+    rdkafka.create_topic(4, name=first)
+    rdkafka.create_topic(1, name=last)
+    with closing(KafkaAdminClient(bootstrap_servers=rdkafka.bootstrap)) as admin:
+
+        def page(limit: int, start: tuple[str, int] | None) -> tuple[object, object]:
+            cursor = start and {"topic_name": start[0], "partition_index": start[1]}
+            found = admin.describe_topic_partitions([last, missing, first], limit, cursor)
+            topics = {
+                it["name"]: it["error_code"] or [p["partition_index"] for p in it["partitions"]]
+                for it in found["topics"]
+            }
+            return topics, found["next_cursor"] and tuple(found["next_cursor"].values())
+
+        unknown, invalid = 3, 42
+        assert page(2, None) == ({first: [0, 1]}, (first, 2))
+        assert page(2, (first, 2)) == ({first: [2, 3]}, (missing, 0))
+        assert page(2, (missing, 0)) == ({missing: unknown, last: [0]}, None)
+        assert page(0, None) == ({first: [0]}, (first, 1))
+        for start in [(first, -1), ("not-requested", 0)]:
+            assert page(2, start) == (dict.fromkeys([first, missing, last], invalid), None)
+        cursor = {"topic_name": last, "partition_index": 0}
+        (topic,) = admin.describe_topic_partitions([], 1, cursor)["topics"]
+        assert topic["name"] == last
+        assert sorted(topic["partitions"][0]["replica_nodes"]) == [1, 2, 3]
+
+
+def test_config_resources_are_listed_by_type(cluster: Cluster, rdkafka: Rdkafka) -> None:
+    topic = rdkafka.create_topic()
+    with closing(KafkaAdminClient(bootstrap_servers=cluster.bootstrap)) as admin:
+        assert topic in admin.list_config_resources()["topic"]
+        brokers = admin.list_config_resources(["broker"])
+        assert {kind: sorted(names) for kind, names in brokers.items()} == {
+            "broker": [str(broker) for broker in cluster.ids]
+        }

@@ -81,9 +81,30 @@ pub enum Operation {
     DescribeConfigs,
     /// Change configs or quotas.
     AlterConfigs,
+    /// Act as a Kafka broker. No call needs this, but Kafka clients are told whether they have it.
+    ClusterAction,
 }
 
 impl Operation {
+    /// The operations that apply to `resource`, as in Kafka.
+    #[must_use]
+    pub const fn all_on(resource: Resource<'_>) -> &'static [Self] {
+        use Operation::{
+            Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, Read,
+            Write,
+        };
+        match resource {
+            Resource::Cluster => {
+                &[Write, Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs]
+            }
+            Resource::Topic(_) => {
+                &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
+            }
+            Resource::Group(_) => &[Read, Describe, Delete, DescribeConfigs, AlterConfigs],
+            Resource::TransactionalId(_) => &[Write, Describe],
+        }
+    }
+
     /// The name that ACLs have for this operation on `resource`.
     #[must_use]
     pub fn in_acls(self, resource: Resource<'_>) -> AclOperation {
@@ -97,6 +118,7 @@ impl Operation {
             Self::Alter => AclOperation::Alter,
             Self::DescribeConfigs => AclOperation::DescribeConfigs,
             Self::AlterConfigs => AclOperation::AlterConfigs,
+            Self::ClusterAction => AclOperation::ClusterAction,
         }
     }
 }

@@ -136,7 +136,7 @@ pub use maps::{Map, MemoryMap, MemoryMaps, OpenMap, Pair, Put, SledMaps};
 pub use metrics::CONTENT_TYPE as METRICS_CONTENT_TYPE;
 pub use metrics::kafka::KafkaCounters;
 pub use network::{BoundNetwork, Listener, Network, TcpNetwork};
-pub use partition::Ack;
+pub use partition::{Ack, AppendError, RecordError};
 pub use produce::{Appender, InTransaction};
 pub use request::{PartitionRef, exhausted, invalid, isolation, size, time};
 pub use security::calls::PasswordChange;

@@ -291,6 +291,12 @@ impl Session {
         self.is_allowed(Operation::Describe, resource)
     }
 
+    /// Whether Kafka's `ListGroups` may show a group to the caller. As in Kafka, `Describe` on the
+    /// cluster shows every group, even one that an ACL denies.
+    pub(crate) fn may_list_kafka_group(&self, id: &str) -> bool {
+        self.may_describe(Resource::Cluster) || self.may_describe(Resource::Group(id))
+    }
+
     /// Whether a call may be forwarded. A call from another broker is never forwarded again.
     pub(crate) fn may_forward(&self) -> bool {
         self.origin != Origin::Peer

@@ -1,6 +1,7 @@
 """What clients see when an ACL is missing."""
 
 from collections.abc import Callable
+from contextlib import closing
 
 import pytest
 from confluent_kafka import KafkaError
@@ -9,10 +10,11 @@ from grpc import StatusCode
 from harness.grpcio import fails
 from harness.logins import Login
 from harness.marks import slow_except
-from harness.processes import Command, run
+from harness.processes import TIMEOUT_S, Command, run
 from harness.rdkafka import Member, Rdkafka, poll, poll_until, raises, result, unique
 from harness.records import numbered
 from harness.secured import SecuredTidelog, acl
+from kafka import KafkaAdminClient
 
 pytestmark = pytest.mark.tidelog_only
 
@@ -98,6 +100,48 @@ def test_librdkafka_lists_no_topic_and_is_denied_admin_calls(
             result(clients.admin.delete_topics([name]))
     with raises(KafkaError.CLUSTER_AUTHORIZATION_FAILED):
         result(clients.admin.create_acls([BINDING]))
+
+
+def test_describe_on_the_cluster_lists_groups_and_reveals_operations(
+    cluster: SecuredTidelog, rdkafka: Rdkafka, rdkafka_as: RdkafkaAs, login: Login, topic: str
+) -> None:
+    group, admin = unique("group"), rdkafka_as(login).admin
+    rdkafka.commit(group, topic, 0)
+
+    def grant(operation: str) -> tuple[bool, set[str]]:
+        granted = acl(login.principal, operation, "cluster", "kafka-cluster")
+        cluster.security("CreateAcls", acls=[granted])
+        listed = admin.list_consumer_groups().result(TIMEOUT_S).valid
+        found = admin.describe_cluster(include_authorized_operations=True).result(TIMEOUT_S)
+        operations = {operation.name for operation in found.authorized_operations or []}
+        return group in [listing.group_id for listing in listed], operations
+
+    assert grant("cluster_action") == (False, set())
+    assert grant("describe") == (True, {"CLUSTER_ACTION", "DESCRIBE"})
+
+
+def test_the_configs_of_a_new_topic_need_describe_configs(
+    cluster: SecuredTidelog, login: Login
+) -> None:
+    hidden, shown = unique("topic"), unique("topic")
+    rights = [("create", hidden), ("create", shown), ("describe_configs", shown)]
+    acls = [acl(login.principal, operation, "topic", name) for operation, name in rights]
+    cluster.security("CreateAcls", acls=acls)
+    admin = KafkaAdminClient(
+        bootstrap_servers=cluster.bootstrap,
+        security_protocol="SASL_SSL",
+        ssl_cafile=str(login.tls.ca.cert),
+        sasl_mechanism="PLAIN",
+        sasl_plain_username=login.user,
+        sasl_plain_password=login.secret,
+    )
+    with closing(admin):
+        topics = {it["name"]: it for it in admin.create_topics([hidden, shown])["topics"]}
+    assert topics[shown]["configs"]
+    assert topics[shown]["num_partitions"] == 1
+    assert not topics[hidden]["configs"]
+    assert topics[hidden]["num_partitions"] == -1
+    assert topics[hidden]["topic_config_error_code"] == KafkaError.TOPIC_AUTHORIZATION_FAILED
 
 
 def test_grpcio_is_denied_a_topic(

@@ -8,8 +8,8 @@ use futures_util::future::{BoxFuture, FutureExt, pending, ready};
 use tidelog_core::{Authenticator, Core, Error, Reservation, limits};
 use tidelog_kafka::messages::SaslAuthenticateResponse;
 use tidelog_kafka::{
-    ApiKey, Decoded, Frame, Header, Request, RequestError, code, decode_request, encode_bare,
-    encode_response,
+    AnyRequest, ApiKey, Decoded, Frame, Header, Request, RequestError, code, decode_any_request,
+    encode_bare, encode_response,
 };
 use tidelog_types::user::QuotaKey;
 use tokio::io::AsyncRead;
@@ -163,7 +163,7 @@ impl Incoming {
             };
         }
         let frame_bytes = frame.len();
-        let Decoded { header, request, memory, .. } = match decode_request(frame) {
+        let Decoded { header, request, memory, .. } = match decode_any_request(frame) {
             Ok(decoded) => decoded,
             Err(RequestError::UnsupportedVersion {
                 api: ApiKey::ApiVersions,
@@ -178,15 +178,17 @@ impl Incoming {
         let Header { version, correlation_id: id, client_id, .. } = header;
         self.client_id = client_id;
         Ok(match request {
-            Request::ApiVersions(_) => encode_response(id, version, &versions::supported()).into(),
-            Request::SaslHandshake(request) => {
+            AnyRequest::Original(Request::ApiVersions(_)) => {
+                encode_response(id, version, &versions::supported()).into()
+            }
+            AnyRequest::Original(Request::SaslHandshake(request)) => {
                 encode_response(id, version, &self.sasl.handshake(version, &request.mechanism))
                     .into()
             }
-            Request::SaslAuthenticate(request) => {
+            AnyRequest::Original(Request::SaslAuthenticate(request)) => {
                 encode_response(id, version, &self.authenticate(&request.auth_bytes).await?).into()
             }
-            Request::Produce(request) => {
+            AnyRequest::Original(Request::Produce(request)) => {
                 let cx = self.context(version).await?;
                 let memory = Some(reserve(&cx.core, memory, UNRESERVED_PRODUCE_BYTES).await?);
                 let producer = self.producer.get_or_insert_with(|| Producer::new(&cx.session));

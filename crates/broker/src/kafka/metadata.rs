@@ -19,7 +19,7 @@ use tidelog_proto::v1::{CreateTopicsRequest, NewTopic};
 use tidelog_types::{AUDIT_TOPIC, BrokerId, CONSUMER_GROUPS_TOPIC, ErrorCode, TopicId};
 use tokio::time::Instant;
 
-use super::operations::authorized_operations;
+use super::operations::{authorized_operations, cluster_operations};
 use super::{Context, errors};
 
 /// Kafka's internal topics, which a `Metadata` request never auto-creates. Kafka tools ask for
@@ -91,7 +91,7 @@ pub(super) async fn metadata(
         controller_id: node_id(brokers.local),
         topics,
         cluster_authorized_operations: cluster_operations(
-            cx,
+            &cx.session,
             request.include_cluster_authorized_operations,
         ),
         ..Default::default()
@@ -129,19 +129,15 @@ pub(super) fn describe_cluster(
         controller_id: node_id(brokers.local),
         brokers: listed.map(describe).collect(),
         cluster_authorized_operations: cluster_operations(
-            cx,
+            &cx.session,
             request.include_cluster_authorized_operations,
         ),
         ..Default::default()
     })
 }
 
-fn cluster_operations(cx: &Context, is_requested: bool) -> i32 {
-    if is_requested { authorized_operations(&cx.session, Resource::Cluster) } else { i32::MIN }
-}
-
 /// Converts a broker id to Kafka's signed node id. It fits, since ids are at most `i32::MAX`.
-const fn node_id(id: BrokerId) -> i32 {
+pub(super) const fn node_id(id: BrokerId) -> i32 {
     id.0 as i32
 }
 

@@ -37,6 +37,7 @@ mod redirect;
 mod sasl;
 mod share;
 mod topic;
+mod topic_partitions;
 mod transactions;
 mod versions;
 

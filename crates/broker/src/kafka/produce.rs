@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
-use tidelog_core::{Ack, Appender, Error, InTransaction, Session, limits};
+use tidelog_core::{
+    Ack, AppendError, Appender, Error, InTransaction, RecordError, Session, limits,
+};
 use tidelog_kafka::messages::produce::{
-    PartitionProduceResponse, TopicProduceData, TopicProduceResponse,
+    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceData, TopicProduceResponse,
 };
 use tidelog_kafka::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
@@ -60,7 +62,7 @@ struct QueuedBatch {
     index: i32,
     /// The producer id and base sequence of an idempotent batch.
     sequence: Option<(i64, i32)>,
-    ack: BoxFuture<'static, Result<Ack, Error>>,
+    ack: BoxFuture<'static, Result<Ack, AppendError>>,
 }
 
 impl Producer {
@@ -125,8 +127,10 @@ impl Producer {
             let info = Info::read(&batch).ok().filter(Info::has_producer);
             let sequence = info.map(|info| (info.producer_id.0, info.base_sequence));
             let ack = match quota.clone().and_then(|()| topic.partition(partition.index)) {
-                Ok(at) => self.appender.append_when_ready(at, batch, transaction, deadline).await,
-                Err(error) => ready(Err(error)).boxed(),
+                Ok(at) => {
+                    self.appender.append_with_record_errors(at, batch, transaction, deadline).await
+                }
+                Err(error) => ready(Err(error.into())).boxed(),
             };
             batches.push(QueuedBatch { index: partition.index, sequence, ack });
         }
@@ -156,7 +160,7 @@ async fn respond(
         for QueuedBatch { index, sequence, ack } in batches {
             let mut response = match ack.await {
                 Ok(ack) => acked(index, &ack),
-                Err(error) => failed(index, &error, cx.version, &mut redirects),
+                Err(error) => failed(index, error, cx.version, &mut redirects),
             };
             response.error_code = errors::unless_outdated(&cx.core, response.error_code);
             if let Some((producer_id, sequence)) = sequence {
@@ -221,17 +225,23 @@ fn acked(index: i32, ack: &Ack) -> PartitionProduceResponse {
 
 fn failed(
     index: i32,
-    error: &Error,
+    AppendError { error, records, .. }: AppendError,
     version: i16,
     redirects: &mut Redirects,
 ) -> PartitionProduceResponse {
-    let current_leader = redirects.leader(error);
-    let error_code = errors::produce_code(error, version);
+    let current_leader = redirects.leader(&error);
+    let error_code = errors::produce_code(&error, version);
     // A denial names the topic, and a request by topic id must not learn that name.
     let is_denied = error_code == code::TOPIC_AUTHORIZATION_FAILED;
     let message = if is_denied { "not authorized to write to the topic" } else { &error.message };
+    // The client tells the other records of the batch that they were not at fault (KIP-467).
+    let record_error = |RecordError { index, message, .. }| BatchIndexAndErrorMessage {
+        batch_index: index as i32,
+        batch_index_error_message: Some(message),
+    };
     PartitionProduceResponse {
         error_message: Some(message.to_owned()),
+        record_errors: records.into_iter().map(record_error).collect(),
         current_leader,
         ..rejected(index, error_code)
     }

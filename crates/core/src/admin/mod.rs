@@ -1,8 +1,8 @@
 //! Admin calls with plain types and Kafka's semantics, for the Kafka front end.
 //!
 //! An [`Admin`] serves one request, whose items share a deadline. Each method handles one item, so
-//! a request can have any number of them. Reads go through an [`AdminView`], which is one
-//! consistent state of the metadata.
+//! a request can have any number of them, and [`in_rounds`] runs its changes concurrently. Reads go
+//! through an [`AdminView`], which is one consistent state of the metadata.
 //!
 //! Kafka sends these requests to its controller. Here any broker accepts them: it proposes changes
 //! to the controller, and forwards a leadership transfer to the partition's leader.
@@ -13,6 +13,7 @@ mod leaders;
 mod topics;
 mod view;
 
+use std::sync::{Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -21,13 +22,15 @@ pub use tidelog_state::metadata::{
     ConfigSource, ConfigSpec, ConfigType, REPLICATION_FACTOR_MAX, ScopedConfig,
 };
 use tidelog_types::ErrorCode;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 pub use self::leaders::QuorumInfo;
-pub use self::view::{AdminView, BrokerInfo, PartitionInfo};
+pub use self::view::{AdminView, BrokerInfo, ConfigResources, PartitionInfo};
 use crate::topics::changes::find_topic;
 pub use crate::topics::changes::{ConfigChanges, Placement, TopicInfo};
-use crate::{Error, Session, limits};
+pub use crate::topics::rounds::{Target, in_rounds};
+use crate::{Error, GaugeGuard, Session, limits};
 
 /// The shortest timeout of an admin request. Even the fastest metadata change needs a round trip to
 /// the controller and a disk sync.
@@ -42,6 +45,10 @@ pub struct Admin {
     deadline: Instant,
     timeout: Duration,
     validate_only: bool,
+    /// See `TopicChanges::turn`.
+    turn: Semaphore,
+    /// The request's place among the concurrent admin calls, while any of its changes is running.
+    call: Mutex<Weak<GaugeGuard>>,
 }
 
 impl Session {
@@ -54,7 +61,14 @@ impl Session {
             Ok(ms) => Duration::from_millis(ms).clamp(TIMEOUT_MIN, limits::TIMEOUT_MAX),
         };
         let deadline = Instant::now() + timeout;
-        Admin { session: self.clone(), deadline, timeout, validate_only: false }
+        Admin {
+            session: self.clone(),
+            deadline,
+            timeout,
+            validate_only: false,
+            turn: Semaphore::new(1),
+            call: Mutex::default(),
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 //! The topic calls of Kafka's admin API. [`TopicChanges`] does the work.
 
+use std::sync::Arc;
+
 use tidelog_state::metadata::{Machine, Partition, ScopedConfig};
+use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, ErrorCode, TopicId};
 use tokio::time::timeout_at;
 
@@ -95,11 +98,18 @@ impl Admin {
         })
     }
 
-    /// Counts one change against the limit of concurrent admin calls.
-    fn begin(&self) -> Result<(TopicChanges<'_>, GaugeGuard), Error> {
+    /// Counts the request against the limit of concurrent admin calls, once for all its running
+    /// changes.
+    fn begin(&self) -> Result<(TopicChanges<'_>, Arc<GaugeGuard>), Error> {
         self.remaining_ms()?;
-        let Self { ref session, deadline, validate_only, .. } = *self;
-        let changes = TopicChanges { session, dialect: Dialect::Kafka, deadline, validate_only };
-        Ok((changes, session.admit(Class::Admin)?))
+        let Self { ref session, deadline, validate_only, ref turn, .. } = *self;
+        let mut call = self.call.locked();
+        let permit = match call.upgrade() {
+            Some(permit) => permit,
+            None => Arc::new(session.admit(Class::Admin)?),
+        };
+        *call = Arc::downgrade(&permit);
+        let dialect = Dialect::Kafka;
+        Ok((TopicChanges { session, dialect, deadline, validate_only, turn }, permit))
     }
 }

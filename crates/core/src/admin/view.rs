@@ -74,6 +74,18 @@ pub struct BrokerInfo {
     pub group_session_timeout: Duration,
 }
 
+/// The resources that have configs.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConfigResources {
+    /// The names of all topics, sorted.
+    pub topics: Vec<String>,
+    /// The live brokers, sorted.
+    pub brokers: Vec<BrokerId>,
+    /// The share groups on which a config is set, sorted.
+    pub groups: Vec<String>,
+}
+
 impl Admin {
     /// Returns the latest metadata, so that a client reads the changes that it made through another
     /// broker. If the controller is unavailable, returns this broker's copy.
@@ -109,6 +121,22 @@ impl AdminView {
         let resource = topic.map_or(Resource::Cluster, Resource::Topic);
         self.session.authorize(Operation::DescribeConfigs, resource)?;
         self.configs_of(topic)
+    }
+
+    /// Lists the resources that have configs. As in Kafka, this needs a permission only on the
+    /// cluster.
+    ///
+    /// # Errors
+    /// If the caller is not authorized.
+    pub fn config_resources(&self) -> Result<ConfigResources, Error> {
+        self.session.authorize(Operation::DescribeConfigs, Resource::Cluster)?;
+        let topics = self.machine.live_topics().filter(|topic| !topic.id.is_internal());
+        let groups = self.machine.queues().configured_share_groups();
+        Ok(ConfigResources {
+            topics: topics.map(|topic| topic.name.to_string()).collect(),
+            brokers: self.live.iter().copied().collect(),
+            groups: groups.map(ToString::to_string).collect(),
+        })
     }
 
     /// Whether the `cleanup.policy` of a topic is only `compact`, for a caller that wants to delete

@@ -327,6 +327,15 @@ pub const KAFKA_PIPELINE_MAX: usize = 128;
 /// The size at which a Kafka fetch response is full, in bytes.
 pub const KAFKA_FETCH_BYTES_MAX: usize = 16 << 20;
 
+/// The most invalid records of one batch that a Kafka produce response names.
+pub const RECORD_ERRORS_MAX: usize = 1_000;
+
+/// The most bytes of record errors that may wait to be sent on one connection.
+pub const RECORD_ERRORS_BYTES_MAX: usize = 256 << 10;
+
+/// The most partitions in one `DescribeTopicPartitions` response, as in Kafka.
+pub const KAFKA_DESCRIBED_PARTITIONS_MAX: usize = 2_000;
+
 /// How long a Kafka connection may be idle, as in Kafka.
 pub const KAFKA_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 

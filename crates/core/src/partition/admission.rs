@@ -10,13 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tidelog_proto::v1::Error;
 use tidelog_state::metadata::ContentRules;
-use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Rules};
+use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Invalid, Rules};
 use tidelog_types::transaction::ProducerIdentity;
 use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, canary, queue};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Need, Serving, invalid_batch, serving};
+use super::{AppendError, Need, Serving, invalid_batch, serving};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::{BatchRules, Replica};
 use crate::request::{exhausted, task_failed};
@@ -123,20 +123,20 @@ impl Reserved {
     }
 
     /// Validates an uncompressed batch on the calling thread.
-    pub(crate) fn validate_uncompressed(&self) -> Result<Batch, Error> {
+    pub(crate) fn validate_uncompressed(&self) -> Result<Batch, AppendError> {
         assert!(!self.is_compressed(), "async workers never decompress");
-        batch::validate(self.batch.clone(), &self.rules).map_err(invalid_batch)
+        Ok(batch::validate_each(self.batch.clone(), &self.rules, limits::RECORD_ERRORS_MAX)?)
     }
 
     /// Validates the batch, whether it is compressed or not. Fails if a compressed batch is not
     /// validated by the produce request's deadline.
-    pub(crate) async fn validate(&self, core: &Core) -> Result<Batch, Error> {
+    pub(crate) async fn validate(&self, core: &Core) -> Result<Batch, AppendError> {
         if !self.is_compressed() {
             return self.validate_uncompressed();
         }
         timeout_at(self.deadline, self.validate_compressed(core)).await.unwrap_or_else(|_| {
             let message = "the batch timed out while it waited to be decompressed and validated";
-            Err(Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false))
+            Err(Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false).into())
         })
     }
 
@@ -144,16 +144,16 @@ impl Reserved {
     /// decompressed size, which is enough for nearly all batches, so several can run concurrently.
     /// A batch that exceeds that size is validated again with the full size limit. To bound memory,
     /// only one such second attempt runs at a time.
-    async fn validate_compressed(&self, core: &Core) -> Result<Batch, Error> {
+    async fn validate_compressed(&self, core: &Core) -> Result<Batch, AppendError> {
         let mut small = self.rules;
         small.decompressed_bytes_max = limits::SMALL_BATCH_BYTES_MAX;
         let validated = match self.validate_in(core, &core.validation_slots, small).await? {
-            Err(BatchError::TooLarge { .. }) => {
+            Err(Invalid { error: BatchError::TooLarge { .. }, .. }) => {
                 self.validate_in(core, &core.decompression_slots, self.rules).await?
             }
             validated => validated,
         };
-        validated.map_err(|err| match err {
+        validated.map_err(|invalid| match invalid.error {
             // The compressed size was checked earlier, so it is the decompressed size that is too
             // large.
             BatchError::TooLarge { bytes_max, .. } => Error::new(
@@ -161,8 +161,9 @@ impl Reserved {
                 format!(
                     "the batch decompresses to more than {bytes_max} bytes: send smaller batches"
                 ),
-            ),
-            err => invalid_batch(err),
+            )
+            .into(),
+            _ => invalid.into(),
         })
     }
 
@@ -171,14 +172,14 @@ impl Reserved {
         core: &Core,
         slots: &Arc<Semaphore>,
         rules: Rules,
-    ) -> Result<Result<Batch, BatchError>, Error> {
+    ) -> Result<Result<Batch, Invalid>, Error> {
         let slot = Arc::clone(slots).acquire_owned().await;
         let batch = self.batch.clone();
         let validated = core.env.blocking(move || {
             // This closure keeps running even if the caller is cancelled. Move the semaphore permit
             // into it, so that the permit is held until validation ends.
             let _slot = slot;
-            batch::validate(batch, &rules)
+            batch::validate_each(batch, &rules, limits::RECORD_ERRORS_MAX)
         });
         validated.await.map_err(task_failed)
     }

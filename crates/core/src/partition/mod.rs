@@ -11,6 +11,7 @@
 //! | `admission`, `append` | reserve memory for a batch, validate it, and propose it on the leader |
 //! | `write` | takes a batch to the leader from any broker |
 //! | `errors` | converts the errors of Raft into those of the protocol |
+//! | `rejection` | names the invalid records of a batch |
 //!
 //! The caller authorizes its client. Schema validation and transaction enlistment are in `produce`.
 //!
@@ -31,6 +32,7 @@ pub(crate) mod headers;
 mod placement;
 mod position;
 mod read;
+mod rejection;
 mod serving;
 mod write;
 
@@ -46,5 +48,6 @@ pub(crate) use self::position::{
     wait_until_readable,
 };
 pub(crate) use self::read::{Batches, LogReader, batch_at, is_visible};
+pub use self::rejection::{AppendError, RecordError};
 pub(crate) use self::serving::{Need, Serving, fresh_view, led_partition, serving};
 pub(crate) use self::write::write;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::InTransaction;
 use crate::cluster::Cluster;
-use crate::partition::{QueuedBatch, Reserved, Writer};
+use crate::partition::{AppendError, QueuedBatch, Reserved, Writer};
 use crate::schemas::validation;
 use crate::transactions::coordinator::Enlistment;
 use crate::{Error, Session};
@@ -46,7 +46,7 @@ impl Admission {
     }
 
     /// Validates the batch, and asks the coordinator if the batch would open a transaction.
-    pub(super) async fn prepare(&self, session: &Session) -> Result<Prepared, Error> {
+    pub(super) async fn prepare(&self, session: &Session) -> Result<Prepared, AppendError> {
         let Reserved { cluster, replica, content, deadline, .. } = &self.reserved;
         let batch = self.reserved.validate(&session.core).await?;
         if let Some(rules) = *content {
@@ -66,7 +66,7 @@ impl Admission {
     }
 
     /// Like [`Admission::prepare`], but returns `None` if that would have to wait.
-    pub(super) fn prepare_now(&self) -> Option<Result<Prepared, Error>> {
+    pub(super) fn prepare_now(&self) -> Option<Result<Prepared, AppendError>> {
         let reserved = &self.reserved;
         let must_wait = reserved.is_compressed()
             || reserved.content.is_some()

@@ -26,7 +26,7 @@ pub use self::transaction::InTransaction;
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::cluster::route::LeaderCall;
-use crate::partition::{self, Ack};
+use crate::partition::{self, Ack, AppendError};
 use crate::request::{PartitionRef, invalid, time};
 use crate::security::quotas::RECHECK_INTERVAL;
 use crate::{Session, limits};
@@ -45,7 +45,7 @@ impl Session {
     /// Creates an [`Appender`].
     #[must_use]
     pub fn appender(&self) -> Appender {
-        Appender { session: self.clone(), validations: Validations::default(), quota_timer: None }
+        Appender { session: self.clone(), validations: Validations::new(), quota_timer: None }
     }
 
     /// The log start offset of the local replica of a partition that the caller may write to.
@@ -86,7 +86,7 @@ impl Appender {
         timeout_ms: u32,
     ) -> impl Future<Output = Result<Appended, Error>> + Send + use<> {
         let admitted = self.admit(at, batch, transaction, timeout_ms);
-        acknowledge(self.session.clone(), admitted).map_ok(|ack| ack.appended)
+        acknowledge(self.session.clone(), admitted).map_ok(|ack| ack.appended).err_into()
     }
 
     /// Waits until the caller is within its quota, which [`Appender::append_when_ready`] only
@@ -108,13 +108,24 @@ impl Appender {
         transaction: Option<InTransaction<'_>>,
         deadline: Instant,
     ) -> BoxFuture<'static, Result<Ack, Error>> {
+        self.append_with_record_errors(at, batch, transaction, deadline).await.err_into().boxed()
+    }
+
+    /// Like [`Appender::append_when_ready`], but the error also names the invalid records.
+    pub async fn append_with_record_errors(
+        &mut self,
+        at: PartitionRef<'_>,
+        batch: Bytes,
+        transaction: Option<InTransaction<'_>>,
+        deadline: Instant,
+    ) -> BoxFuture<'static, Result<Ack, AppendError>> {
         let mut backoff = limits::Backoff::default();
         loop {
             std::future::poll_fn(|cx| self.validations.poll_ready(cx)).await;
             let left = deadline.saturating_duration_since(Instant::now()).min(limits::TIMEOUT_MAX);
             let admitted =
                 self.admit(at, batch.clone(), transaction, (left.as_millis() as u32).max(1));
-            let is_limited = matches!(&admitted, Err(Rejected::Because(error)) if error.error_code() == Ok(ErrorCode::ResourceExhausted));
+            let is_limited = matches!(&admitted, Err(Rejected::Because(failed)) if failed.error.error_code() == Ok(ErrorCode::ResourceExhausted));
             if !is_limited || !backoff.wait(deadline).await {
                 return acknowledge(self.session.clone(), admitted).boxed();
             }
@@ -138,60 +149,65 @@ impl Appender {
         };
         let bytes = batch.len();
         let admission = Admission::new(session, cluster, group, batch, transaction, deadline)?;
-        let admitted = self.validations.admit(session, admission)?;
+        let admitted = self.validations.admit(session, admission).map_err(Rejected::Because)?;
         session.charge(QuotaKey::ProduceRate, bytes);
         Ok(admitted)
     }
 }
 
 /// Waits for the result of a batch, and counts its error.
-async fn acknowledge(session: Session, admitted: Result<Admitted, Rejected>) -> Result<Ack, Error> {
+async fn acknowledge(
+    session: Session,
+    admitted: Result<Admitted, Rejected>,
+) -> Result<Ack, AppendError> {
     let acked = match admitted {
         Ok(admitted) => match admitted.queued().await {
-            Ok(queued) => queued.outcome(&session.core).await,
-            Err(error) => Err(error),
+            Ok(queued) => queued.outcome(&session.core).await.map_err(AppendError::from),
+            Err(failed) => Err(failed),
         },
         Err(rejected) => Err(rejected.into_error(&session).await),
     };
-    acked.map_err(|error| {
-        session.core.counters.produce_errors.count(error.code);
-        session.locate(error)
+    acked.map_err(|mut failed| {
+        session.core.counters.produce_errors.count(failed.error.code);
+        failed.error = session.locate(failed.error);
+        failed
     })
 }
 
 /// Why a batch was not admitted.
 enum Rejected {
     /// The batch is rejected with this error. Refreshing the metadata would not change that.
-    Because(Error),
+    Because(AppendError),
     /// This broker does not know the partition, but another broker may have just created it.
     Unknown { cluster: Arc<Cluster>, topic: Box<str>, partition: u32, topic_id: Box<str> },
 }
 
 impl From<Error> for Rejected {
     fn from(error: Error) -> Self {
-        Self::Because(error)
+        Self::Because(error.into())
     }
 }
 
 impl Rejected {
     /// Returns the error for the producer. For an unknown partition, first refreshes the metadata,
     /// and tells the producer to retry if the partition is then known.
-    async fn into_error(self, session: &Session) -> Error {
+    async fn into_error(self, session: &Session) -> AppendError {
         let (cluster, topic, partition, topic_id) = match self {
-            Self::Because(error) => return error,
+            Self::Because(failed) => return failed,
             Self::Unknown { cluster, topic, partition, topic_id } => {
                 (cluster, topic, partition, topic_id)
             }
         };
         // If the controller is unreachable, the local metadata is the best that this broker has.
         let _ = cluster.catch_up(Instant::now() + limits::RETRY_AFTER * 10).await;
-        cluster.find(&topic, partition, &topic_id).err().unwrap_or_else(|| {
+        let error = cluster.find(&topic, partition, &topic_id).err().unwrap_or_else(|| {
             let message = format!(
                 "broker {} had outdated topic metadata and has refreshed it: send the batch again",
                 session.core.config.broker().0
             );
             Error::new(ErrorCode::LeaderNotAvailable, message)
-        })
+        });
+        error.into()
     }
 }
 

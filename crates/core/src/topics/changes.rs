@@ -10,6 +10,8 @@ use tidelog_state::metadata::{
 };
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{BrokerId, ErrorCode, TopicId};
+use tokio::sync::Semaphore;
+use tokio::task::yield_now;
 use tokio::time::Instant;
 use tracing::info;
 
@@ -68,6 +70,8 @@ pub(crate) struct TopicChanges<'a> {
     pub(crate) deadline: Instant,
     /// Whether to stop before proposing a change. A deletion ignores this.
     pub(crate) validate_only: bool,
+    /// Has one permit, so that the request's changes take turns in [`TopicChanges::check`].
+    pub(crate) turn: &'a Semaphore,
 }
 
 impl TopicChanges<'_> {
@@ -89,14 +93,13 @@ impl TopicChanges<'_> {
             let cluster = self.catch_up().await?;
             let id = TopicId(self.session.core.env.random_uuid().as_u128());
             let command = self.creation(&cluster, id, name.to_owned(), placement, configs);
-            let (outcome, preview) = self.apply(&cluster, &command).await?;
+            let (outcome, configs) = self.apply(&cluster, &command).await?;
             let Outcome::TopicCreated { partitions, replication_factor, .. } = outcome else {
                 return Err(unexpected(&outcome));
             };
             if !self.validate_only {
                 info!(topic = name, %id, partitions, replication_factor, configs = set, "created a topic");
             }
-            let configs = preview.scoped_configs(ConfigScope::Topic(id)).unwrap_or_default();
             let id = Some(id).filter(|_| !self.validate_only);
             Ok(TopicInfo { id, partitions, replication_factor, configs })
         };
@@ -225,24 +228,42 @@ impl TopicChanges<'_> {
         self.session.audited((!self.validate_only).then_some(change), call).await
     }
 
-    /// Proposes a command, unless it is only validated. Also returns the metadata that it should lead
-    /// to. The metadata log stores rejected commands too, so a client could fill it without the preview.
+    /// Proposes a command, unless it is only validated. Also returns the configs of a topic that it
+    /// creates or grows.
     async fn apply(
         &self,
         cluster: &Cluster,
         command: &Command,
-    ) -> Result<(Outcome, Machine), Error> {
+    ) -> Result<(Outcome, Vec<ScopedConfig>), Error> {
+        let (expected, configs) = self.check(cluster, command).await?;
+        if self.validate_only {
+            return Ok((expected, configs));
+        }
+        Ok((cluster.propose(command, self.deadline).await?, configs))
+    }
+
+    /// Previews a command, and charges its new partitions to the caller's quota. The metadata log
+    /// stores rejected commands too, so a client could fill it without the preview.
+    async fn check(
+        &self,
+        cluster: &Cluster,
+        command: &Command,
+    ) -> Result<(Outcome, Vec<ScopedConfig>), Error> {
+        // A preview copies the metadata. Take turns and yield, so that a round of changes neither
+        // holds many copies nor keeps this thread from other tasks.
+        let _turn = self.turn.acquire().await;
+        yield_now().await;
         let machine = cluster.machine();
         machine.admit(command).map_err(rejected)?;
         let (outcome, preview) =
             machine.preview(command, self.session.core.now()).map_err(rejected)?;
-        if self.validate_only {
-            return Ok((outcome, preview));
-        }
-        if let Command::CreateTopic { topic, .. }
+        let (Command::CreateTopic { topic, .. }
         | Command::AddPartitions { topic, .. }
-        | Command::CreateAssigned { topic, .. } = command
-        {
+        | Command::CreateAssigned { topic, .. }) = command
+        else {
+            return Ok((outcome, Vec::new()));
+        };
+        if !self.validate_only {
             let count =
                 |machine: &Machine| machine.topic(*topic).map_or(0, |topic| topic.partitions.len());
             let until = self.deadline.min(Instant::now() + limits::QUOTA_WAIT_MAX);
@@ -251,7 +272,7 @@ impl TopicChanges<'_> {
             self.session
                 .charge(QuotaKey::CreationRate, count(&preview).saturating_sub(count(&machine)));
         }
-        Ok((cluster.propose(command, self.deadline).await?, preview))
+        Ok((outcome, preview.scoped_configs(ConfigScope::Topic(*topic)).unwrap_or_default()))
     }
 
     fn creation(

@@ -3,11 +3,13 @@
 //! | Module | Job |
 //! |---|---|
 //! | `changes` | changes one topic, for every protocol |
-//! | `native` | the gRPC calls that use it |
+//! | `rounds` | runs the changes of one request concurrently |
+//! | `native` | the gRPC calls that use both |
 //! | `trim` | deletes the records before an offset |
 //! | `metadata` | describes and lists topics and brokers |
 
 pub(crate) mod changes;
 pub(crate) mod metadata;
 mod native;
+pub(crate) mod rounds;
 mod trim;

@@ -10,8 +10,10 @@ use tidelog_proto::v1::{
 };
 use tidelog_state::metadata::ConfigScope;
 use tidelog_types::failpoint;
+use tokio::sync::Semaphore;
 
 use super::changes::{ConfigChanges, Dialect, Placement, TopicChanges, TopicInfo};
+use super::rounds::{Target, in_rounds};
 use crate::auth::{Operation, Resource};
 use crate::cluster::view::describe_configs;
 use crate::request::{admin_deadline, at_most};
@@ -22,13 +24,22 @@ impl Session {
         &self,
         request: CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, Error> {
-        let changes =
-            self.topic_changes(request.topics.len(), request.timeout_ms, request.validate_only)?;
-        let mut results = Vec::new();
+        let turn = Semaphore::new(1);
+        let changes = self.topic_changes(
+            request.topics.len(),
+            request.timeout_ms,
+            request.validate_only,
+            &turn,
+        )?;
+        let mut creations = Vec::new();
         for topic in request.topics {
-            let result = create(changes, topic).await.map_or_else(Created::Error, Created::Created);
-            results.push(CreateTopicsResult { result: Some(result) });
+            creations.push((Target::Topic(topic.name.clone()), async move {
+                let result =
+                    create(changes, topic).await.map_or_else(Created::Error, Created::Created);
+                CreateTopicsResult { result: Some(result) }
+            }));
         }
+        let results = in_rounds(creations).await;
         failpoint!("answer", "create", Before);
         Ok(CreateTopicsResponse { results })
     }
@@ -37,40 +48,57 @@ impl Session {
         &self,
         request: CreatePartitionsRequest,
     ) -> Result<CreatePartitionsResponse, Error> {
-        let changes =
-            self.topic_changes(request.topics.len(), request.timeout_ms, request.validate_only)?;
-        let mut results = Vec::new();
-        for new in &request.topics {
-            let error = changes.add_partitions(&new.topic, new.partitions, None).await.err();
-            results.push(CreatePartitionsResult { error });
+        let turn = Semaphore::new(1);
+        let changes = self.topic_changes(
+            request.topics.len(),
+            request.timeout_ms,
+            request.validate_only,
+            &turn,
+        )?;
+        let mut additions = Vec::new();
+        for new in request.topics {
+            additions.push((Target::Topic(new.topic.clone()), async move {
+                let error = changes.add_partitions(&new.topic, new.partitions, None).await.err();
+                CreatePartitionsResult { error }
+            }));
         }
-        Ok(CreatePartitionsResponse { results })
+        Ok(CreatePartitionsResponse { results: in_rounds(additions).await })
     }
 
     pub(crate) async fn handle_delete_topics(
         &self,
         request: DeleteTopicsRequest,
     ) -> Result<DeleteTopicsResponse, Error> {
-        let changes = self.topic_changes(request.topics.len(), request.timeout_ms, false)?;
-        let mut results = Vec::new();
-        for topic in &request.topics {
-            results.push(DeleteTopicsResult { error: changes.delete(topic).await.err() });
+        let turn = Semaphore::new(1);
+        let changes = self.topic_changes(request.topics.len(), request.timeout_ms, false, &turn)?;
+        let mut deletions = Vec::new();
+        for topic in request.topics {
+            deletions.push((Target::Topic(topic.clone()), async move {
+                DeleteTopicsResult { error: changes.delete(&topic).await.err() }
+            }));
         }
-        Ok(DeleteTopicsResponse { results })
+        Ok(DeleteTopicsResponse { results: in_rounds(deletions).await })
     }
 
     pub(crate) async fn handle_alter_configs(
         &self,
         request: AlterConfigsRequest,
     ) -> Result<AlterConfigsResponse, Error> {
-        let changes =
-            self.topic_changes(request.topics.len(), request.timeout_ms, request.validate_only)?;
-        let mut results = Vec::new();
+        let turn = Semaphore::new(1);
+        let changes = self.topic_changes(
+            request.topics.len(),
+            request.timeout_ms,
+            request.validate_only,
+            &turn,
+        )?;
+        let mut edits = Vec::new();
         for topic in request.topics {
-            let altered = changes.configure(Some(&topic.topic), |_| Ok(pairs(topic.configs)));
-            results.push(AlterConfigsResult { error: altered.await.err() });
+            edits.push((Target::Topic(topic.topic.clone()), async move {
+                let altered = changes.configure(Some(&topic.topic), |_| Ok(pairs(topic.configs)));
+                AlterConfigsResult { error: altered.await.err() }
+            }));
         }
-        Ok(AlterConfigsResponse { results })
+        Ok(AlterConfigsResponse { results: in_rounds(edits).await })
     }
 
     pub(crate) async fn handle_describe_topic_defaults(
@@ -85,23 +113,25 @@ impl Session {
         &self,
         request: AlterTopicDefaultsRequest,
     ) -> Result<AlterTopicDefaultsResponse, Error> {
-        let changes = self.topic_changes(0, request.timeout_ms, request.validate_only)?;
+        let turn = Semaphore::new(1);
+        let changes = self.topic_changes(0, request.timeout_ms, request.validate_only, &turn)?;
         changes.configure(None, |_| Ok(pairs(request.configs))).await?;
         Ok(AlterTopicDefaultsResponse { configs: self.topic_defaults()? })
     }
 
     /// Checks what applies to a whole request for `topics` topics.
-    fn topic_changes(
-        &self,
+    fn topic_changes<'a>(
+        &'a self,
         topics: usize,
         timeout_ms: u32,
         validate_only: bool,
-    ) -> Result<TopicChanges<'_>, Error> {
+        turn: &'a Semaphore,
+    ) -> Result<TopicChanges<'a>, Error> {
         at_most(topics, limits::ADMIN_TOPICS_MAX, "topics")?;
         let deadline = admin_deadline(timeout_ms)?;
         // A broker without a cluster fails the whole request, so that the client tries another.
         self.core.cluster()?;
-        Ok(TopicChanges { session: self, dialect: Dialect::Native, deadline, validate_only })
+        Ok(TopicChanges { session: self, dialect: Dialect::Native, deadline, validate_only, turn })
     }
 
     fn topic_defaults(&self) -> Result<Vec<ConfigEntry>, Error> {

@@ -26,7 +26,9 @@ use tidelog_kafka::code;
 use tidelog_types::BrokerId;
 
 pub(super) use self::acls::{create_acls, delete_acls, describe_acls};
-pub(super) use self::configs::{alter_configs, describe_configs, incremental_alter_configs};
+pub(super) use self::configs::{
+    alter_configs, describe_configs, incremental_alter_configs, list_config_resources,
+};
 pub(super) use self::elections::elect_leaders;
 use self::failure::Failure;
 pub(super) use self::log_dirs::describe_log_dirs;

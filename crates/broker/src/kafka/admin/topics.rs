@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use tidelog_core::admin::{Admin, Placement, TopicInfo};
+use tidelog_core::admin::{Admin, Placement, Target, TopicInfo, in_rounds};
+use tidelog_core::auth::{Operation, Resource};
 use tidelog_kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
 use tidelog_kafka::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
-    CreateTopicsResponse,
+    CreatableTopic, CreatableTopicConfigs, CreateTopicsRequest, TaggedResponse, TaggedResult,
 };
 use tidelog_kafka::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
@@ -29,19 +29,24 @@ const DEFAULT: i32 = -1;
 pub(in crate::kafka) async fn create_topics(
     cx: &Context,
     request: CreateTopicsRequest,
-) -> CreateTopicsResponse {
-    let admin = cx.session.admin(request.timeout_ms).validate_only(request.validate_only);
-    let (mut topics, mut created) = (Vec::new(), Vec::new());
+) -> TaggedResponse {
+    let admin = &cx.session.admin(request.timeout_ms).validate_only(request.validate_only);
+    let mut changes = Vec::new();
     for (topic, is_repeated) in flag_repeats(request.topics, |topic| topic.name.clone()) {
-        let result = match is_repeated {
-            true => Err(Failure::repeated()),
-            false => create_topic(&admin, &topic).await,
-        };
-        created.extend(result.is_ok().then(|| topic.name.clone()));
-        topics.push(creation_result(topic.name, result));
+        changes.push((Target::Topic(topic.name.clone()), async move {
+            let result = match is_repeated {
+                true => Err(Failure::repeated()),
+                false => create_topic(admin, &topic).await,
+            };
+            creation_result(cx, topic.name, result)
+        }));
     }
-    wait_for_leaders(&admin, &created).await;
-    CreateTopicsResponse { topics, ..Default::default() }
+    let mut response = TaggedResponse::default();
+    response.topics = in_rounds(changes).await;
+    let created = response.topics.iter().filter(|topic| topic.error_code == code::NONE);
+    let created: Vec<_> = created.map(|topic| topic.name.clone()).collect();
+    wait_for_leaders(admin, &created).await;
+    response
 }
 
 async fn create_topic(admin: &Admin, topic: &CreatableTopic) -> Result<TopicInfo, Failure> {
@@ -93,41 +98,49 @@ fn count(value: i32, code: i16, what: &str) -> Result<Option<u32>, Failure> {
     }
 }
 
-fn creation_result(name: String, result: Result<TopicInfo, Failure>) -> CreatableTopicResult {
-    let (error_code, error_message) = fields(&result);
-    let outcome = CreatableTopicResult { name, error_code, error_message, ..Default::default() };
+fn creation_result(cx: &Context, name: String, result: Result<TopicInfo, Failure>) -> TaggedResult {
+    let mut outcome = TaggedResult::default();
+    (outcome.error_code, outcome.error_message) = fields(&result);
+    outcome.name = name;
     let Ok(topic) = result else { return outcome };
+    outcome.topic_id = topic.id.map(|id| Uuid(id.0)).unwrap_or_default();
+    // The configs include the cluster's defaults, which `Create` alone does not reveal (KIP-525).
+    if !cx.session.is_allowed(Operation::DescribeConfigs, Resource::Topic(&outcome.name)) {
+        outcome.topic_config_error_code = code::TOPIC_AUTHORIZATION_FAILED;
+        return outcome;
+    }
     let configs = topic.configs.iter().map(|config| CreatableTopicConfigs {
         name: config.spec.name().to_owned(),
         value: Some(config.value()),
         config_source: source_id(config.source()),
         ..Default::default()
     });
-    CreatableTopicResult {
-        topic_id: topic.id.map(|id| Uuid(id.0)).unwrap_or_default(),
-        num_partitions: topic.partitions as i32,
-        replication_factor: topic.replication_factor as i16,
-        configs: Some(configs.collect()),
-        ..outcome
-    }
+    outcome.num_partitions = topic.partitions as i32;
+    outcome.replication_factor = topic.replication_factor as i16;
+    outcome.configs = Some(configs.collect());
+    outcome
 }
 
 pub(in crate::kafka) async fn create_partitions(
     cx: &Context,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let admin = cx.session.admin(request.timeout_ms).validate_only(request.validate_only);
-    let (mut results, mut grown) = (Vec::new(), Vec::new());
+    let admin = &cx.session.admin(request.timeout_ms).validate_only(request.validate_only);
+    let mut changes = Vec::new();
     for (topic, is_repeated) in flag_repeats(request.topics, |topic| topic.name.clone()) {
-        let result = match is_repeated {
-            true => Err(Failure::repeated()),
-            false => add_partitions(&admin, &topic).await,
-        };
-        grown.extend(result.is_ok().then(|| topic.name.clone()));
-        let (error_code, error_message) = fields(&result);
-        results.push(CreatePartitionsTopicResult { name: topic.name, error_code, error_message });
+        changes.push((Target::Topic(topic.name.clone()), async move {
+            let result = match is_repeated {
+                true => Err(Failure::repeated()),
+                false => add_partitions(admin, &topic).await,
+            };
+            let (error_code, error_message) = fields(&result);
+            CreatePartitionsTopicResult { name: topic.name, error_code, error_message }
+        }));
     }
-    wait_for_leaders(&admin, &grown).await;
+    let results = in_rounds(changes).await;
+    let grown = results.iter().filter(|topic| topic.error_code == code::NONE);
+    let grown: Vec<_> = grown.map(|topic| topic.name.clone()).collect();
+    wait_for_leaders(admin, &grown).await;
     CreatePartitionsResponse { results, ..Default::default() }
 }
 
@@ -153,23 +166,28 @@ pub(in crate::kafka) async fn delete_topics(
     cx: &Context,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let admin = cx.session.admin(request.timeout_ms);
+    let admin = &cx.session.admin(request.timeout_ms);
     // Before version 6, the request lists topics only by name, in `topic_names`.
     let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
     let topics = request.topics.into_iter().chain(request.topic_names.into_iter().map(by_name));
-    let mut responses = Vec::new();
+    let mut changes = Vec::new();
     for (mut topic, is_repeated) in
         flag_repeats(topics.collect(), |it| (it.name.clone(), it.topic_id.0))
     {
-        let result = match is_repeated {
-            true => Err(Failure::repeated()),
-            false => delete_topic(&admin, &mut topic).await,
-        };
-        let (error_code, error_message) = fields(&result);
-        let DeleteTopicState { name, topic_id } = topic;
-        responses.push(DeletableTopicResult { name, topic_id, error_code, error_message });
+        let known =
+            || cx.session.topic_name(TopicId(topic.topic_id.0)).map(|name| name.to_string());
+        let target = topic.name.clone().or_else(known).map_or(Target::Other, Target::Topic);
+        changes.push((target, async move {
+            let result = match is_repeated {
+                true => Err(Failure::repeated()),
+                false => delete_topic(admin, &mut topic).await,
+            };
+            let (error_code, error_message) = fields(&result);
+            let DeleteTopicState { name, topic_id } = topic;
+            DeletableTopicResult { name, topic_id, error_code, error_message }
+        }));
     }
-    DeleteTopicsResponse { responses, ..Default::default() }
+    DeleteTopicsResponse { responses: in_rounds(changes).await, ..Default::default() }
 }
 
 /// Deletes a topic by name or by id. Fills in the missing name or id in `topic`, for the response.

@@ -17,6 +17,7 @@ use tidelog_kafka::{Uuid, code};
 
 use super::{distinct_ids, error_code, result_code};
 use crate::kafka::Context;
+use crate::kafka::operations::group_operations;
 
 /// The `member_type` of a member whose partitions the coordinator assigns.
 const CONSUMER_MEMBER: i8 = 1;
@@ -78,8 +79,8 @@ pub(in crate::kafka) async fn describe_groups(
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::new();
     for group_id in distinct_ids(request.groups) {
-        groups.push(match cx.session.describe_kafka_group(&group_id).await {
-            Ok(group) => classic_group(group, request.include_authorized_operations),
+        let mut group = match cx.session.describe_kafka_group(&group_id).await {
+            Ok(group) => classic_group(group),
             Err(error) => {
                 let is_missing = error_code(&error) == code::GROUP_ID_NOT_FOUND;
                 classic::DescribedGroup {
@@ -95,14 +96,17 @@ pub(in crate::kafka) async fn describe_groups(
                     ..Default::default()
                 }
             }
-        });
+        };
+        let is_requested = request.include_authorized_operations && group.error_code == code::NONE;
+        group.authorized_operations = group_operations(&cx.session, &group.group_id, is_requested);
+        groups.push(group);
     }
     DescribeGroupsResponse { groups, ..Default::default() }
 }
 
 /// Describes a group for `DescribeGroups`, as if it used the classic protocol. Kafka hides groups
 /// with server-side assignment (KIP-848) from this API, but Tidelog shows them, for older tools.
-fn classic_group(group: GroupDescription, with_operations: bool) -> classic::DescribedGroup {
+fn classic_group(group: GroupDescription) -> classic::DescribedGroup {
     let state = match group.summary.state {
         GroupState::Reconciling => GroupState::CompletingRebalance,
         state => state,
@@ -121,7 +125,6 @@ fn classic_group(group: GroupDescription, with_operations: bool) -> classic::Des
         protocol_type: group.summary.protocol_type,
         protocol_data: group.protocol,
         members: members.collect(),
-        authorized_operations: operation_bits(&group.operations, with_operations),
         ..Default::default()
     }
 }
@@ -134,7 +137,9 @@ pub(in crate::kafka) async fn consumer_group_describe(
     for group_id in distinct_ids(request.group_ids) {
         let (error_code, message) = match cx.session.describe_kafka_group(&group_id).await {
             Ok(group) if group.summary.kind == GroupKind::Consumer => {
-                groups.push(consumer_group(group, request.include_authorized_operations));
+                let is_requested = request.include_authorized_operations;
+                let operations = group_operations(&cx.session, &group_id, is_requested);
+                groups.push(consumer_group(group, operations));
                 continue;
             }
             // `GROUP_ID_NOT_FOUND` makes an admin client retry with `DescribeGroups`, which can
@@ -153,7 +158,7 @@ pub(in crate::kafka) async fn consumer_group_describe(
     ConsumerGroupDescribeResponse { groups, ..Default::default() }
 }
 
-fn consumer_group(group: GroupDescription, with_operations: bool) -> consumer::DescribedGroup {
+fn consumer_group(group: GroupDescription, authorized_operations: i32) -> consumer::DescribedGroup {
     consumer::DescribedGroup {
         group_id: group.summary.id.to_string(),
         group_state: state_name(group.summary.state).to_owned(),
@@ -163,7 +168,7 @@ fn consumer_group(group: GroupDescription, with_operations: bool) -> consumer::D
         assignment_epoch: group.epoch,
         assignor_name: group.protocol,
         members: group.members.into_iter().map(consumer_member).collect(),
-        authorized_operations: operation_bits(&group.operations, with_operations),
+        authorized_operations,
         ..Default::default()
     }
 }
@@ -208,18 +213,6 @@ pub(in crate::kafka) async fn delete_groups(
         results.push(DeletableGroupResult { group_id, error_code });
     }
     DeleteGroupsResponse { results, ..Default::default() }
-}
-
-/// Encodes the caller's allowed operations as a bit field, numbered like Kafka's `AclOperation`.
-/// Returns `i32::MIN` if the client did not ask for them.
-pub(in crate::kafka) fn operation_bits(operations: &[Operation], is_requested: bool) -> i32 {
-    let bit = |operation: &Operation| match operation {
-        Operation::Read => 1 << 3,
-        Operation::Delete => 1 << 6,
-        Operation::Describe => 1 << 8,
-        _ => 0,
-    };
-    if is_requested { operations.iter().map(bit).sum() } else { i32::MIN }
 }
 
 const fn state_name(state: GroupState) -> &'static str {

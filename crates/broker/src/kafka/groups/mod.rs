@@ -15,7 +15,7 @@ use tidelog_kafka::code;
 use tidelog_types::{ErrorCode, Kind};
 
 pub(in crate::kafka) use admin::{
-    consumer_group_describe, delete_groups, describe_groups, list_groups, operation_bits,
+    consumer_group_describe, delete_groups, describe_groups, list_groups,
 };
 pub(in crate::kafka) use classic::{heartbeat, join_group, leave_group, sync_group};
 pub(in crate::kafka) use consumer::consumer_group_heartbeat;

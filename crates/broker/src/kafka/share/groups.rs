@@ -12,7 +12,8 @@ use tidelog_kafka::{Uuid, code};
 use tidelog_types::ErrorCode;
 
 use crate::kafka::Context;
-use crate::kafka::groups::{distinct_ids, error_code, operation_bits};
+use crate::kafka::groups::{distinct_ids, error_code};
+use crate::kafka::operations::group_operations;
 
 pub(in crate::kafka) async fn share_group_heartbeat(
     cx: &Context,
@@ -84,15 +85,13 @@ fn describe_group(
 ) -> Result<describe::DescribedGroup, Error> {
     let members = cx.session.share_group(id, Operation::Describe)?.members()?;
     let epoch = members.iter().map(|member| member.epoch).max().unwrap_or_default();
-    let mut operations = vec![Operation::Read, Operation::Delete, Operation::Describe];
-    operations.retain(|operation| cx.session.is_allowed(*operation, Resource::Group(id)));
     Ok(describe::DescribedGroup {
         group_state: if members.is_empty() { "Empty" } else { "Stable" }.to_owned(),
         group_epoch: epoch,
         assignment_epoch: epoch,
         assignor_name: "all".to_owned(),
         members: members.into_iter().map(|member| describe_member(cx, member)).collect(),
-        authorized_operations: operation_bits(&operations, with_operations),
+        authorized_operations: group_operations(&cx.session, id, with_operations),
         ..Default::default()
     })
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_core::admin::{Admin, ConfigChanges, ConfigType, ScopedConfig};
+use tidelog_core::admin::{Admin, ConfigChanges, ConfigType, ScopedConfig, Target, in_rounds};
 use tidelog_core::{Error, invalid};
 use tidelog_kafka::messages::{
     alter_configs as replacing, incremental_alter_configs as incremental,
@@ -14,7 +14,7 @@ use tidelog_types::queue::PROTECTION_CONFIG;
 
 use super::broker_names::{broker_name, topic_name};
 use super::spelling::{items, join, normalize};
-use super::{Resource, groups};
+use super::{Resource, TOPIC, groups};
 use crate::kafka::Context;
 use crate::kafka::admin::failure::{Failure, fields};
 use crate::kafka::admin::{TIMEOUT_MS_DEFAULT, flag_repeats};
@@ -56,28 +56,32 @@ pub(in crate::kafka) async fn alter_configs(
     cx: &Context,
     request: replacing::AlterConfigsRequest,
 ) -> replacing::AlterConfigsResponse {
-    let admin = cx.session.admin(TIMEOUT_MS_DEFAULT).validate_only(request.validate_only);
+    let admin = &cx.session.admin(TIMEOUT_MS_DEFAULT).validate_only(request.validate_only);
     let resources =
         flag_repeats(request.resources, |it| (it.resource_type, it.resource_name.clone()));
-    let mut responses = Vec::new();
+    let mut changes = Vec::new();
     for (resource, is_repeated) in resources {
-        let replacing::AlterConfigsResource { resource_type, resource_name, configs } = resource;
-        let edits: Vec<_> = configs
-            .iter()
-            .map(|it| Edit { name: &it.name, operation: SET, value: it.value.as_deref() })
-            .collect();
-        let result = match is_repeated {
-            true => Err(Failure::repeated()),
-            false => alter(&admin, resource_type, &resource_name, &edits, Unnamed::Remove).await,
-        };
-        let (error_code, error_message) = fields(&result);
-        responses.push(replacing::AlterConfigsResourceResponse {
-            error_code,
-            error_message,
-            resource_type,
-            resource_name,
-        });
+        changes.push((target(resource.resource_type, &resource.resource_name), async move {
+            let replacing::AlterConfigsResource { resource_type, resource_name, configs } =
+                resource;
+            let edits: Vec<_> = configs
+                .iter()
+                .map(|it| Edit { name: &it.name, operation: SET, value: it.value.as_deref() })
+                .collect();
+            let result = match is_repeated {
+                true => Err(Failure::repeated()),
+                false => alter(admin, resource_type, &resource_name, &edits, Unnamed::Remove).await,
+            };
+            let (error_code, error_message) = fields(&result);
+            replacing::AlterConfigsResourceResponse {
+                error_code,
+                error_message,
+                resource_type,
+                resource_name,
+            }
+        }));
     }
+    let responses = in_rounds(changes).await;
     replacing::AlterConfigsResponse { responses, ..Default::default() }
 }
 
@@ -85,36 +89,44 @@ pub(in crate::kafka) async fn incremental_alter_configs(
     cx: &Context,
     request: incremental::IncrementalAlterConfigsRequest,
 ) -> incremental::IncrementalAlterConfigsResponse {
-    let admin = cx.session.admin(TIMEOUT_MS_DEFAULT).validate_only(request.validate_only);
+    let admin = &cx.session.admin(TIMEOUT_MS_DEFAULT).validate_only(request.validate_only);
     let resources =
         flag_repeats(request.resources, |it| (it.resource_type, it.resource_name.clone()));
-    let mut responses = Vec::new();
+    let mut changes = Vec::new();
     for (resource, is_repeated) in resources {
-        let incremental::AlterConfigsResource { resource_type, resource_name, configs } = resource;
-        let edits: Vec<_> = configs
-            .iter()
-            .map(|it| Edit {
-                name: &it.name,
-                operation: it.config_operation,
-                value: it.value.as_deref(),
-            })
-            .collect();
-        let result = match is_repeated {
-            true => Err(Failure::repeated()),
-            false if resource_type == groups::GROUP => {
-                alter_group(cx, &resource_name, &edits, request.validate_only).await
+        changes.push((target(resource.resource_type, &resource.resource_name), async move {
+            let incremental::AlterConfigsResource { resource_type, resource_name, configs } =
+                resource;
+            let edits: Vec<_> = configs
+                .iter()
+                .map(|it| Edit {
+                    name: &it.name,
+                    operation: it.config_operation,
+                    value: it.value.as_deref(),
+                })
+                .collect();
+            let result = match is_repeated {
+                true => Err(Failure::repeated()),
+                false if resource_type == groups::GROUP => {
+                    alter_group(cx, &resource_name, &edits, request.validate_only).await
+                }
+                false => alter(admin, resource_type, &resource_name, &edits, Unnamed::Keep).await,
+            };
+            let (error_code, error_message) = fields(&result);
+            incremental::AlterConfigsResourceResponse {
+                error_code,
+                error_message,
+                resource_type,
+                resource_name,
             }
-            false => alter(&admin, resource_type, &resource_name, &edits, Unnamed::Keep).await,
-        };
-        let (error_code, error_message) = fields(&result);
-        responses.push(incremental::AlterConfigsResourceResponse {
-            error_code,
-            error_message,
-            resource_type,
-            resource_name,
-        });
+        }));
     }
+    let responses = in_rounds(changes).await;
     incremental::IncrementalAlterConfigsResponse { responses, ..Default::default() }
+}
+
+fn target(resource_type: i8, name: &str) -> Target {
+    if resource_type == TOPIC { Target::Topic(name.to_owned()) } else { Target::Other }
 }
 
 async fn alter_group(

@@ -1,4 +1,4 @@
-//! `DescribeConfigs`, `AlterConfigs` and `IncrementalAlterConfigs`.
+//! `DescribeConfigs`, `AlterConfigs`, `IncrementalAlterConfigs` and `ListConfigResources`.
 //!
 //! | Kafka resource | In Tidelog |
 //! |---|---|
@@ -14,6 +14,7 @@ mod broker_names;
 mod broker_settings;
 mod describe;
 mod groups;
+mod list;
 mod spelling;
 
 use tidelog_core::admin::ConfigSource;
@@ -21,8 +22,13 @@ use tidelog_types::BrokerId;
 
 pub(in crate::kafka) use self::alter::{alter_configs, incremental_alter_configs};
 pub(in crate::kafka) use self::describe::describe_configs;
+pub(in crate::kafka) use self::list::list_config_resources;
 pub(super) use self::spelling::normalize;
 use super::failure::Failure;
+
+/// Kafka's ids of resource types.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
 
 /// Kafka's `ConfigSource` ids, which tell a client where a config's value was set.
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
@@ -40,8 +46,6 @@ enum Resource<'a> {
 
 impl<'a> Resource<'a> {
     fn parse(resource_type: i8, name: &'a str) -> Result<Self, Failure> {
-        const TOPIC: i8 = 2;
-        const BROKER: i8 = 4;
         match (resource_type, name) {
             (TOPIC, _) => Ok(Self::Topic(name)),
             (BROKER, "") => Ok(Self::DefaultBroker),

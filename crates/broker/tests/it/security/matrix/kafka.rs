@@ -89,12 +89,19 @@ fn records() -> Vec<Row> {
         topic: TOPIC,
         partitions: [Default::default()]
     });
+    let described = with!(describe_topic_partitions::TopicRequest { name: TOPIC });
     vec![
         row(metadata_request(&[TOPIC], false), &[on_topic(Describe)]),
         Row {
             name: "Metadata for all topics",
             kind: Kind::Filtered(TOPIC),
             ..row(MetadataRequest::default(), &[on_topic(Describe)])
+        },
+        row(with!(DescribeTopicPartitionsRequest { topics: [described] }), &[on_topic(Describe)]),
+        Row {
+            name: "DescribeTopicPartitions for all topics",
+            kind: Kind::Filtered(TOPIC),
+            ..row(DescribeTopicPartitionsRequest::default(), &[on_topic(Describe)])
         },
         row(produce_request(0, batch(&["a"], None)), &[on_topic(Write)]),
         row(fetch_request(&[0]), &[on_topic(Read)]),
@@ -316,6 +323,7 @@ fn cluster() -> Vec<Row> {
         open(SaslHandshakeRequest::default()),
         open(SaslAuthenticateRequest::default()),
         row(DescribeClusterRequest::default(), &[]),
+        row(ListConfigResourcesRequest::default(), &[on_cluster(DescribeConfigs)]),
         row(DescribeLogDirsRequest::default(), &describe),
         row(with!(DescribeQuorumRequest { topics: [quorum] }), &describe),
         row(with!(ElectLeadersRequest { topic_partitions: Vec::new() }), &alter),

@@ -14,7 +14,8 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 | Lacks a permission | `TOPIC_`, `GROUP_`, `TRANSACTIONAL_ID_` or `CLUSTER_AUTHORIZATION_FAILED` | The same |
 | Has the permissions, or is an administrator | Allowed | Allowed |
 
-- A listing leaves out what the caller may not describe.
+- A listing leaves out what the caller may not describe. As in Kafka, Kafka's `ListGroups` shows every group to a caller with `Describe` on the cluster, and `ListConfigResources` names every topic.
+- Kafka's `CreateTopics` returns the new topic's configs, partition count and replication factor only with `DescribeConfigs` on the topic.
 - `Create` on the cluster allows creating any topic, and `IdempotentWrite` on the cluster allows getting a producer id.
 - Producing in a transaction also needs `Write` on the transactional id.
 - For a queue, the topic is the queue's topic, and the group is `queue.NAME`. `RedriveQueue` writes to the queue and reads its dead-letter queue. [Queues](queues.md#security) has the rules for dead-letter queues and existing topics, and the pages on [AMQP](amqp.md#security) and [SQS](sqs.md#security) have their errors and the other cases.

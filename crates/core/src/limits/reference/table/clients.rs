@@ -23,6 +23,21 @@ pub(super) fn rows() -> Vec<Row> {
             "the rest comes with the next fetch",
         ),
         row(
+            "invalid records named per batch in a Kafka produce response",
+            RECORD_ERRORS_MAX.to_string(),
+            "the rest are not named",
+        ),
+        row(
+            "errors of invalid records waiting to be sent on one Kafka connection",
+            size(RECORD_ERRORS_BYTES_MAX),
+            "only the first of each batch is named",
+        ),
+        row(
+            "partitions per `DescribeTopicPartitions` response",
+            KAFKA_DESCRIBED_PARTITIONS_MAX.to_string(),
+            "more pages",
+        ),
+        row(
             "idle time of a Kafka connection",
             time(KAFKA_IDLE_TIMEOUT),
             "the connection is closed",
