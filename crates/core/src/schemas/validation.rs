@@ -14,13 +14,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::ParsedSchemas;
 use crate::cluster::Cluster;
-use crate::partition::invalid_batch;
+use crate::partition::{AppendError, RecordError, invalid_batch};
 use crate::request::task_failed;
 use crate::{Core, Error, limits};
 
-/// Why a batch did not pass.
+/// Why a record did not pass.
 enum Refusal {
-    Batch(BatchError),
     /// The record with this index has a schema that this broker does not find in the subject.
     UnknownSchema(usize, String),
     Record(usize, String),
@@ -38,7 +37,7 @@ struct Part<'a> {
 }
 
 /// Checks the records of a batch whose framing is valid, on a blocking thread. One bad record refuses
-/// the batch.
+/// the batch, and the error names the bad records.
 pub(crate) async fn check(
     core: &Core,
     cluster: &Cluster,
@@ -46,7 +45,7 @@ pub(crate) async fn check(
     rules: ContentRules,
     batch: &Bytes,
     deadline: Instant,
-) -> Result<(), Error> {
+) -> Result<(), AppendError> {
     let attempts = async {
         // To bound memory, only one batch at a time may decompress to a large size.
         let (mut slots, mut bytes_max, mut is_fresh) =
@@ -59,34 +58,38 @@ pub(crate) async fn check(
             let work =
                 move || (check_batch(&batch, bytes_max, &name, rules, &tables, &cache), slot).0;
             match core.env.blocking(work).await.map_err(task_failed)? {
-                Ok(()) => return Ok(()),
-                Err(Refusal::Batch(BatchError::TooLarge { .. }))
-                    if bytes_max < limits::DECOMPRESSED_BYTES_MAX =>
-                {
+                Err(BatchError::TooLarge { .. }) if bytes_max < limits::DECOMPRESSED_BYTES_MAX => {
                     (slots, bytes_max) =
                         (&core.decompression_slots, limits::DECOMPRESSED_BYTES_MAX);
                 }
                 // The producer may just have registered the schema through another broker.
-                Err(Refusal::UnknownSchema(..)) if !std::mem::replace(&mut is_fresh, true) => {
+                Ok(refusals)
+                    if refusals
+                        .iter()
+                        .any(|refusal| matches!(refusal, Refusal::UnknownSchema(..)))
+                        && !std::mem::replace(&mut is_fresh, true) =>
+                {
                     cluster.refresh().await?
                 }
-                Err(Refusal::Batch(err)) => return Err(invalid_batch(err)),
-                Err(Refusal::UnknownSchema(index, why) | Refusal::Record(index, why)) => {
-                    let message =
-                        format!("topic {topic} refuses record {index} of the batch: {why}");
-                    return Err(Error::new(ErrorCode::InvalidRecord, message));
-                }
+                checked => return checked.map_err(invalid_batch),
             }
         }
     };
     let timed_out =
-        |_| Err(Error::new(ErrorCode::RequestTimedOut, "timed out validating the batch's records"));
-    timeout_at(deadline, attempts)
-        .await
-        .unwrap_or_else(timed_out)
-        .map_err(|error| error.with_maybe_written(false))
+        |_| Error::new(ErrorCode::RequestTimedOut, "timed out validating the batch's records");
+    let checked = timeout_at(deadline, attempts).await.map_err(timed_out).and_then(|done| done);
+    let refusals = checked.map_err(|error| error.with_maybe_written(false))?;
+    let describe = |(Refusal::UnknownSchema(index, why) | Refusal::Record(index, why))| {
+        let message = format!("topic {topic} refuses record {index} of the batch: {why}");
+        RecordError { index: index as u32, message }
+    };
+    let records: Vec<_> = refusals.into_iter().map(describe).collect();
+    let Some(first) = records.first() else { return Ok(()) };
+    let error = Error::new(ErrorCode::InvalidRecord, first.message.clone());
+    Err(AppendError::new(error.with_maybe_written(false), records))
 }
 
+/// Returns the first refused records of a batch, in order.
 fn check_batch(
     batch: &Bytes,
     bytes_max: usize,
@@ -94,7 +97,7 @@ fn check_batch(
     rules: ContentRules,
     tables: &SchemaTables,
     cache: &ParsedSchemas,
-) -> Result<(), Refusal> {
+) -> Result<Vec<Refusal>, BatchError> {
     let [mut keys, mut values] =
         [("key", rules.key), ("value", rules.value)].map(|(name, validation)| Part {
             name,
@@ -104,15 +107,22 @@ fn check_batch(
             cache,
             known: BTreeMap::new(),
         });
-    for (index, record) in batch::records(batch, bytes_max).map_err(Refusal::Batch)?.enumerate() {
-        let record = record.map_err(Refusal::Batch)?;
+    let mut check_record = |index, record: Record| {
         keys.check(index, record.key.as_deref())?;
         values.check(index, record.value.as_deref())?;
         if rules.needs_cloud_events && record.value.is_some() {
             check_event(&record).map_err(|why| Refusal::Record(index, why))?;
         }
+        Ok::<(), Refusal>(())
+    };
+    let mut refusals = Vec::new();
+    for (index, record) in batch::records(batch, bytes_max)?.enumerate() {
+        refusals.extend(check_record(index, record?).err());
+        if refusals.len() == limits::RECORD_ERRORS_MAX {
+            break;
+        }
     }
-    Ok(())
+    Ok(refusals)
 }
 
 fn check_event(record: &Record) -> Result<(), String> {
