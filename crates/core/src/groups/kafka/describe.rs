@@ -127,7 +127,7 @@ impl Session {
                 return Err(Error::new(ErrorCode::CoordinatorLoadInProgress, message));
             }
         }
-        groups.retain(|group| self.may_describe(Resource::Group(group.id.as_str())));
+        groups.retain(|group| self.may_list_kafka_group(group.id.as_str()));
         Ok(groups)
     }
 
@@ -189,13 +189,13 @@ fn describe(session: &Session, id: &GroupName, group: &Group) -> GroupDescriptio
         }
     };
     let is_allowed = |it: &Operation| session.is_allowed(*it, Resource::Group(id.as_str()));
-    let operations = [Operation::Read, Operation::Describe, Operation::Delete];
+    let operations = Operation::all_on(Resource::Group(id.as_str()));
     GroupDescription {
         summary: summary(id, group),
         protocol: protocol.unwrap_or_default().to_owned(),
         epoch,
         members,
-        operations: operations.into_iter().filter(is_allowed).collect(),
+        operations: operations.iter().copied().filter(is_allowed).collect(),
     }
 }
 

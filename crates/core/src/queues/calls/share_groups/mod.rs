@@ -60,8 +60,7 @@ impl Session {
         let queues = queues.take_while(|queue| queue.is_of_share_group());
         let names: BTreeSet<_> = queues.map(|queue| &queue.group).collect();
         let visible = names.into_iter().filter(|name| {
-            self.may_describe(Resource::Group(name.as_str()))
-                && coordinated_here(&cluster, name).is_some()
+            self.may_list_kafka_group(name.as_str()) && coordinated_here(&cluster, name).is_some()
         });
         visible
             .map(|name| (name.to_string(), !self.core.queues.share_members.of(name).is_empty()))
