@@ -11,7 +11,9 @@ use tidelog_proto::v1::{
     GroupHolding, GroupListing, GroupMember, GroupOffset, GroupState, ListGroupsRequest,
     ListGroupsResponse,
 };
-use tidelog_state::group::{ClassicGroup, ClassicMember, Command, Group, Member, State};
+use tidelog_state::group::{
+    ClassicGroup, ClassicMember, Command, Group, Member, State, consumer_protocol,
+};
 use tidelog_state::metadata::PARTITIONS_MAX;
 use tidelog_types::{
     BrokerId, ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId, TopicName,
@@ -20,7 +22,6 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::coordinator::new_partitions;
-use super::kafka::consumer_protocol;
 use super::offsets::all_offsets;
 use super::route::Call;
 use super::{command_error, group_not_found, propose};

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use tidelog_state::group::{Group, OFFSET_METADATA_BYTES_MAX, OffsetChange};
+use tidelog_state::group::{Group, OFFSET_METADATA_BYTES_MAX, OffsetChange, consumer_protocol};
 use tidelog_types::{ErrorCode, GroupName, Offset, PartitionId, TopicId, TopicName};
 
-use super::kafka::consumer_protocol;
 use crate::Error;
 use crate::cluster::{Cluster, unknown_topic};
 

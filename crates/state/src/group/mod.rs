@@ -87,6 +87,7 @@ pub use consumer_group::{Group, State};
 pub use kafka::{
     Assignor, CLASSIC_GROUP_BYTES_MAX, CLASSIC_MEMBER_BYTES_MAX, CLASSIC_PROTOCOLS_MAX,
     ClassicGroup, ClassicMember, ClassicSettings, KafkaCommand, KafkaConsumer, Phase,
+    consumer_protocol,
 };
 pub use machine::{Applied, GROUPS_MAX, Machine};
 pub use member::{Member, Ownership, Subscription};

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tidelog_state::group::consumer_protocol::{
+    PROTOCOL_TYPE, write_assignment, write_subscription,
+};
 use tidelog_state::group::{ClassicGroup, ClassicMember, Command, Group, Member, Phase, State};
 use tidelog_types::{ErrorCode, GroupName, MemberId, PartitionId, RaftGroupId, TopicId};
 use tracing::info;
 
 use super::Response;
 use super::consumer::wire_epoch;
-use super::consumer_protocol::{PROTOCOL_TYPE, write_assignment, write_subscription};
 use super::local::LocalGroup;
 use crate::auth::{Operation, Resource};
 use crate::coordinator::coordinators;

@@ -19,7 +19,6 @@
 
 mod classic;
 mod consumer;
-pub(super) mod consumer_protocol;
 mod describe;
 mod find;
 mod join;

@@ -20,6 +20,7 @@ mod classic;
 mod command;
 mod commit;
 mod consumer;
+pub mod consumer_protocol;
 mod encoding;
 mod range;
 mod rebalance;

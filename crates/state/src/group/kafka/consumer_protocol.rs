@@ -13,23 +13,23 @@
 //! Later versions only append fields, so everything from the user data on is ignored.
 
 use bytes::{Buf, BufMut, Bytes};
-use tidelog_state::group::{ClassicGroup, ClassicMember};
+
+use super::{ClassicGroup, ClassicMember};
 
 /// The protocol type of consumers, as opposed to Connect workers, for example.
-pub(crate) const PROTOCOL_TYPE: &str = "consumer";
+pub const PROTOCOL_TYPE: &str = "consumer";
 
 /// The topics that a member subscribes to. `None` unless it is a consumer with valid metadata.
-pub(crate) fn subscription<'a>(
-    classic: &ClassicGroup,
-    member: &'a ClassicMember,
-) -> Option<Vec<&'a str>> {
+#[must_use]
+pub fn subscription<'a>(classic: &ClassicGroup, member: &'a ClassicMember) -> Option<Vec<&'a str>> {
     let elected = classic.protocol().and_then(|protocol| member.settings.metadata(protocol));
     let metadata = elected.or(member.settings.protocols.first().map(|(_, metadata)| metadata))?;
     read_subscription(metadata).filter(|_| classic.protocol_type() == PROTOCOL_TYPE)
 }
 
 /// A member's partitions by topic. `None` unless it is a consumer with a valid assignment.
-pub(crate) fn assignment<'a>(
+#[must_use]
+pub fn assignment<'a>(
     classic: &ClassicGroup,
     member: &'a ClassicMember,
 ) -> Option<Vec<(&'a str, Vec<u32>)>> {
@@ -37,12 +37,14 @@ pub(crate) fn assignment<'a>(
 }
 
 /// Encodes a subscription in version 0.
-pub(super) fn write_subscription(topics: &[String]) -> Bytes {
+#[must_use]
+pub fn write_subscription(topics: &[String]) -> Bytes {
     write(topics, |bytes, topic| write_topic(bytes, topic))
 }
 
 /// Encodes an assignment in version 0.
-pub(super) fn write_assignment(topics: &[(&str, &[i32])]) -> Bytes {
+#[must_use]
+pub fn write_assignment(topics: &[(&str, &[i32])]) -> Bytes {
     write(topics, |bytes, (topic, partitions)| {
         write_topic(bytes, topic);
         bytes.put_i32(partitions.len() as i32);
