@@ -6,7 +6,7 @@ use tidelog_types::{MemberId, PartitionId, ProducerId, Timestamp, TopicId, Topic
 
 use super::kafka::Protocol;
 use super::staged::Staged;
-use super::{Committed, MEMBERS_MAX, Member, Partition, Phase, Topics};
+use super::{Committed, Idle, MEMBERS_MAX, Member, Partition, Phase, Topics};
 
 /// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,7 @@ pub enum State {
 /// - `names` lists exactly the topics that are in `topics`, have an owned partition or have a
 ///   committed offset.
 /// - An instance id belongs to at most one member.
+/// - `idle` is set only while the group has neither members nor staged offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Group {
     pub(super) epoch: u32,
@@ -43,6 +44,7 @@ pub struct Group {
     pub(super) protocol: Protocol,
     /// The offsets of open transactions.
     pub(super) staged: BTreeMap<ProducerId, Staged>,
+    pub(super) idle: Option<Idle>,
 }
 
 /// A partition that its owner has been asked to release.
@@ -204,6 +206,7 @@ impl Group {
         };
         self.members.len() <= MEMBERS_MAX
             && self.is_protocol_consistent()
+            && (self.idle.is_none() || self.is_abandoned())
             && self.topics.check().is_ok()
             && held == owners.len()
             && unique.len() == instances.len()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidelog_types::transaction::{ProducerIdentity, TransactionNumber};
-use tidelog_types::{ErrorCode, GroupName, LogPosition, Timestamp};
+use tidelog_types::{ErrorCode, GroupName, LogIndex, LogPosition, Timestamp};
 
 use super::{Command, Group, Outcome, Rejection};
 use crate::DecodeError;
@@ -74,7 +74,7 @@ impl Machine {
         append_time: Timestamp,
     ) -> Applied {
         self.pass(position);
-        match self.dispatch(command, append_time) {
+        match self.dispatch(command, position.index, append_time) {
             Ok((outcome, changed)) => Applied { reply: Ok(outcome), changed },
             Err(rejection) => Applied { reply: Err(rejection), changed: false },
         }
@@ -138,6 +138,7 @@ impl Machine {
     fn dispatch(
         &mut self,
         command: &Command,
+        index: LogIndex,
         now: Timestamp,
     ) -> Result<(Outcome, bool), Rejection> {
         let name = command.group();
@@ -150,7 +151,7 @@ impl Machine {
             Command::EndTransaction { marker, .. } => self.ended.record(marker),
             _ => {}
         }
-        self.with_group(name, |group| match command {
+        let execute = |group: &mut Group| match command {
             Command::Join { join, topics, .. } => group.join(join, topics, now).map(done),
             Command::Acknowledge { member, holdings, .. } => {
                 group.acknowledge(member, holdings, now).map(done)
@@ -171,11 +172,18 @@ impl Machine {
             }
             Command::Delete { .. } => unreachable!("handled above"),
             Command::DeleteOffsets { partitions, .. } => group.delete_offsets(partitions).map(done),
-            Command::Kafka { command, .. } => group.apply_kafka(command, now),
+            Command::Kafka { command, .. } => group.apply_kafka(command, index, now),
             Command::StageOffsets { producer, number, consumer, offsets, .. } => {
                 Ok((group.stage((producer.id, *number), consumer, offsets, now)?, true))
             }
             Command::EndTransaction { marker, .. } => Ok(done(group.end_transaction(marker, now))),
+        };
+        self.with_group(name, |group| {
+            // The commands that can create a group are also those that put an abandoned one to use.
+            let idle = group.idle.take_if(|_| command.creates_group());
+            let (outcome, changed) =
+                execute(group).inspect_err(|_| group.idle = idle.or(group.idle))?;
+            Ok((outcome, changed || idle.is_some()))
         })
     }
 
@@ -206,9 +214,11 @@ impl Machine {
             }
             _ if self.groups.len() >= GROUPS_MAX && command.creates_group() => {
                 let message = format!(
-                    "the coordinator is at its limit of {GROUPS_MAX} groups: delete unused groups"
+                    "cannot create group {name}: its coordinator is at the limit of {GROUPS_MAX} \
+                     groups; delete unused groups with `tidelog group delete`, or set \
+                     kafka.offsets_retention on the brokers"
                 );
-                Err(Rejection::new(ErrorCode::ResourceExhausted, message))
+                Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message))
             }
             _ => Ok(()),
         }
@@ -324,9 +334,11 @@ mod tests {
             assert!(apply(&mut machine, &seek(&n.to_string(), 0, 1)).changed);
         }
         let group = apply(&mut machine, &seek("more", 0, 1));
-        assert_eq!(rejection(&group), ErrorCode::ResourceExhausted);
+        assert_eq!(rejection(&group), ErrorCode::GroupMaxSizeReached);
         assert_eq!(machine.groups().len(), GROUPS_MAX);
         assert!(apply(&mut machine, &seek("offsets", 9, 1)).changed, "existing groups still work");
+        assert!(apply(&mut machine, &Command::Delete { group: name("offsets") }).changed);
+        assert!(apply(&mut machine, &seek("more", 0, 1)).changed, "a deletion makes room");
     }
 
     #[test]

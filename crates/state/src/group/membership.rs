@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tidelog_types::{ErrorCode, MemberId, Timestamp};
 
-use super::kafka::Protocol;
+use super::kafka::{Protocol, classic_members_running};
 use super::reconcile::Step;
 use super::{Group, Join, Member, Partition, Rejection, Subscription, Topics};
 
@@ -38,6 +38,9 @@ impl Group {
         now: Timestamp,
     ) -> Result<bool, Rejection> {
         let merged = self.check_join(join, topics)?;
+        if self.classic_consumers().next().is_some() {
+            return Err(classic_members_running());
+        }
         if self.classic().is_some() {
             self.protocol = Protocol::Native;
         }
@@ -47,7 +50,7 @@ impl Group {
     /// Checks that the member may join. Returns the topics that the group will subscribe to once
     /// the member has joined.
     pub(super) fn check_join(&self, join: &Join, topics: &Topics) -> Result<Topics, Rejection> {
-        check(join)?;
+        check_settings(join)?;
         topics.check()?;
         self.check_no_classic_members()?;
         if !self.members.contains_key(&join.member) {
@@ -185,7 +188,7 @@ impl Group {
     }
 
     /// Stores the member's settings, adding the member if it is new. Returns whether they changed.
-    fn upsert_member(&mut self, join: &Join) -> bool {
+    pub(super) fn upsert_member(&mut self, join: &Join) -> bool {
         let before = self.members.get(&join.member).cloned();
         let epoch = self.epoch;
         let member = self.members.entry(join.member.clone()).or_insert_with(|| Member {
@@ -236,7 +239,8 @@ impl Step<'_> {
     }
 }
 
-fn check(join: &Join) -> Result<(), Rejection> {
+/// Checks a member's settings against the limits that apply to each member.
+pub(super) fn check_settings(join: &Join) -> Result<(), Rejection> {
     let allowed = TIMEOUT_MIN..=TIMEOUT_MAX;
     let timeouts = [
         ("session", join.session_timeout, ErrorCode::InvalidSessionTimeout),

@@ -44,7 +44,8 @@
 //!
 //! The requests of Kafka clients become [`KafkaCommand`]s. A consumer that uses KIP-848 is a
 //! [`Member`] like any other. Members that use the classic protocol form a [`ClassicGroup`]. It has
-//! its own rebalance logic, but stores its offsets in the same way as other groups.
+//! its own rebalance logic, but stores its offsets in the same way as other groups. While a
+//! group changes from one protocol to the other, its classic members are [`ClassicConsumer`]s.
 //!
 //! # Transactions
 //!
@@ -60,7 +61,8 @@
 //! - A commit through Tidelog's own API never lowers an offset. To rewind a group, use
 //!   [`Command::Seek`], which works even while members that use this API are running. A seek gives
 //!   the partition's owner a new epoch, so the owner's commits in flight are rejected.
-//! - Committed offsets never expire.
+//! - Committed offsets expire only if the brokers are configured so, and only all of a group's at
+//!   once. See [`Idle`].
 //!
 //! The invariants are listed on [`Machine`], [`Group`] and [`Member`].
 
@@ -68,6 +70,7 @@ mod assignor;
 mod command;
 mod consumer_group;
 mod encoding;
+mod idle;
 mod kafka;
 mod machine;
 mod member;
@@ -84,10 +87,11 @@ use tidelog_types::{PartitionId, TopicId};
 pub use assignor::assign;
 pub use command::{Command, Committer, Join, OffsetChange};
 pub use consumer_group::{Group, State};
+pub use idle::Idle;
 pub use kafka::{
     Assignor, CLASSIC_GROUP_BYTES_MAX, CLASSIC_MEMBER_BYTES_MAX, CLASSIC_PROTOCOLS_MAX,
-    ClassicGroup, ClassicMember, ClassicSettings, KafkaCommand, KafkaConsumer, Phase,
-    consumer_protocol,
+    ClassicConsumer, ClassicGroup, ClassicMember, ClassicSettings, KafkaCommand, KafkaConsumer,
+    Phase, consumer_protocol,
 };
 pub use machine::{Applied, GROUPS_MAX, Machine};
 pub use member::{Member, Ownership, Subscription};

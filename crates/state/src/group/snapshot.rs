@@ -1,11 +1,11 @@
 //! The snapshot format of a coordinator.
 //!
 //! ```text
-//! version u8 = 1, 2 or 3
+//! version u8 = 1 to 4
 //! applied      option (term u64, index u64)
 //! retired_epoch u32
 //! groups       list, by id, of (id text, epoch u32, topics, names, members, offsets, seek,
-//!              protocol, staged)
+//!              protocol, staged, idle)
 //!   topics     as in a command
 //!   names      list of (topic u128, name text), by topic
 //!   members    list, by id, of (id text, instance option text, client_id text, subscription,
@@ -19,13 +19,15 @@
 //!   protocol   since version 2, see `kafka/snapshot.rs`
 //!   staged     since version 3: list, by producer, of (producer i64, number u32, list of (offset
 //!              as in a command, may_decrease u8, epoch u32))
+//!   idle       since version 4: option (mark u64, time_ms u64)
 //! since version 3:
 //! table        see `transaction/encoding.rs`
 //! ended        list of (producer i64, epoch i16, number u32, order u64), by producer
 //! ```
 //!
-//! Version 3 is written only if there is state from transactions, and version 2 only if there is
-//! state from Kafka clients. So older brokers can still read the snapshots during an upgrade.
+//! Version 4 is written only if a group is mixed or its idle time is being counted, version 3 only
+//! if there is state from transactions, and version 2 only if there is state from Kafka clients.
+//! So older brokers can still read the snapshots during an upgrade.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +39,7 @@ use super::encoding::{
     read_partition, read_subscription, read_timeout, read_topics, write_partition,
     write_subscription, write_timeout, write_topics,
 };
+use super::idle::{read_idle, write_idle};
 use super::kafka::Protocol;
 use super::kafka::snapshot::{read_protocol, write_protocol};
 use super::staged::{read_staged, write_staged};
@@ -49,11 +52,14 @@ use crate::codec::{Reader, Writer};
 use crate::transaction::{Ended, Table};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 3;
+pub const VERSION: u8 = 4;
 
 /// The lowest version that can hold the machine's state.
 fn version(machine: &Machine) -> u8 {
     let groups = || machine.groups.values();
+    if groups().any(|group| group.idle.is_some() || group.classic_consumers().next().is_some()) {
+        return 4;
+    }
     let has_staged = groups().any(|group| !group.staged.is_empty());
     if has_staged || !machine.transactions.is_empty() || !machine.ended.is_empty() {
         return 3;
@@ -70,10 +76,13 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
         writer.text(name.as_str());
         write_group(writer, group);
         if version >= 2 {
-            write_protocol(writer, &group.protocol);
+            write_protocol(writer, &group.protocol, version);
         }
         if version >= 3 {
             write_staged(writer, &group.staged);
+        }
+        if version >= 4 {
+            writer.option(group.idle, write_idle);
         }
     });
     if version >= 3 {
@@ -141,7 +150,8 @@ fn read_group(reader: &mut Reader<'_>) -> Result<Group, DecodeError> {
     })?;
     let protocol = if reader.version() >= 2 { read_protocol(reader)? } else { Protocol::Native };
     let staged = if reader.version() >= 3 { read_staged(reader)? } else { BTreeMap::new() };
-    Ok(Group { epoch, members, topics, names, revocations, offsets, seek, protocol, staged })
+    let idle = if reader.version() >= 4 { reader.option(read_idle)? } else { None };
+    Ok(Group { epoch, members, topics, names, revocations, offsets, seek, protocol, staged, idle })
 }
 
 fn write_member(

@@ -1,6 +1,9 @@
 //! Kafka's members and commits in the group state machine. After every command, the fixture checks
 //! that the command and the snapshot survive their encodings, and that a rejection changed nothing.
 
+mod idle;
+mod migration;
+
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -168,8 +168,7 @@ impl ClassicGroup {
             return Ok(member);
         }
         if instance.is_some_and(|instance| self.static_member(instance).is_some()) {
-            let message = format!("member {id} is fenced: another member has its instance id");
-            return Err(Rejection::new(ErrorCode::FencedInstanceId, message));
+            return Err(fenced_instance(id));
         }
         Err(unknown_member(id))
     }
@@ -182,8 +181,7 @@ impl ClassicGroup {
         if generation == Some(self.generation) {
             return Ok(());
         }
-        let message = format!("the group is in generation {}: rejoin it", self.generation);
-        Err(Rejection::new(ErrorCode::IllegalGeneration, message))
+        Err(illegal_generation(self.generation))
     }
 
     /// Whether every member supports the protocol.
@@ -208,4 +206,14 @@ impl ClassicGroup {
             && self.leader.as_ref().is_none_or(|leader| self.members.contains_key(leader))
             && (matches!(self.phase, Phase::Empty | Phase::Preparing) || has_generation)
     }
+}
+
+pub(super) fn fenced_instance(id: &str) -> Rejection {
+    let message = format!("member {id} is fenced: another member has its instance id");
+    Rejection::new(ErrorCode::FencedInstanceId, message)
+}
+
+pub(super) fn illegal_generation(current: u32) -> Rejection {
+    let message = format!("the group is in generation {current}: rejoin it");
+    Rejection::new(ErrorCode::IllegalGeneration, message)
 }

@@ -1,14 +1,16 @@
 //! The coordinator commands that implement the group requests of Kafka clients.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
-use tidelog_types::{InstanceId, MemberId};
+use tidelog_types::{InstanceId, LogIndex, MemberId, TopicName};
 
 use super::{Assignor, ClassicSettings};
 use crate::group::{Join, OffsetChange, Topics};
 
-/// The body of [`Command::Kafka`](crate::group::Command::Kafka).
+/// The body of [`Command::Kafka`](crate::group::Command::Kafka). The commands from `Upgrade` on
+/// need the cluster to be at feature level `priorities`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KafkaCommand {
@@ -77,6 +79,48 @@ pub enum KafkaCommand {
     },
     /// Drops the group if it has neither members nor offsets.
     Forget,
+    /// Like `ConsumerJoin`, but turns a classic group that has members into a mixed group.
+    Upgrade {
+        /// The member and its settings.
+        join: Join,
+        /// The existing topics that the member subscribes to or that `searched` names.
+        topics: Topics,
+        /// The assignor that the member asks for.
+        assignor: Option<Assignor>,
+        /// The client's address, for display.
+        client_host: String,
+        /// The topics of the classic members that the leader has looked up. The command is rejected
+        /// if the members have begun to use others.
+        searched: BTreeSet<TopicName>,
+    },
+    /// Like `ClassicJoin` for a consumer, but also joins a group that has KIP-848 consumers.
+    MixedJoin {
+        /// The member.
+        member: MemberId,
+        /// Whether the coordinator has just generated the member id for this join.
+        is_new: bool,
+        /// The member's settings.
+        settings: ClassicSettings,
+        /// The existing topics that the member subscribes to.
+        topics: Topics,
+    },
+    /// Turns a mixed group into a classic one, if only classic members remain and all have caught
+    /// up.
+    Downgrade,
+    /// Counts the time for which a group of any kind is abandoned. See [`Idle`](crate::group::Idle).
+    CountIdle {
+        /// The group's mark when the interval began. `None` starts the count at zero. If the
+        /// group's mark is another, the command has no effect.
+        since: Option<LogIndex>,
+        /// The time to add.
+        interval: Duration,
+    },
+    /// Deletes an abandoned group with its offsets.
+    ExpireOffsets {
+        /// The group's mark when the leader made the decision. If the group's mark is another, the
+        /// command has no effect.
+        mark: LogIndex,
+    },
 }
 
 impl KafkaCommand {
@@ -86,6 +130,8 @@ impl KafkaCommand {
             self,
             Self::ClassicJoin { is_new: true, .. }
                 | Self::ConsumerJoin { .. }
+                | Self::Upgrade { .. }
+                | Self::MixedJoin { is_new: true, .. }
                 | Self::Commit { generation: None, .. }
         )
     }

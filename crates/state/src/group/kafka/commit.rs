@@ -59,6 +59,14 @@ impl Group {
             }
             return Ok(());
         }
+        // Tell a replaced static member that it is fenced. If it were told that it is unknown, a
+        // classic member would join again and evict its successor.
+        let is_replaced = instance.is_some() && self.successor(id.as_str()).is_some();
+        let consumer = self.kafka_consumer(id.as_str());
+        if consumer.map_or(is_replaced, |consumer| consumer.classic.is_some()) {
+            let classic = self.identify_classic_consumer(id.as_str(), instance)?;
+            return classic.check_commit(&self.members[id], generation, offsets);
+        }
         let is_running = self.kafka_consumer(id.as_str()).is_some_and(|it| !it.is_suspended);
         let member = self.members.get(id).filter(|_| is_running);
         let member = member.ok_or_else(|| unknown_member(id.as_str()))?;

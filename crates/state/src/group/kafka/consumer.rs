@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_types::{ErrorCode, MemberId, Timestamp, TopicId};
 
-use super::{Protocol, range};
+use super::{ClassicConsumer, Protocol, range};
 use crate::group::{Group, Join, Partition, Rejection, Topics, assign};
 
 /// How the coordinator distributes partitions.
@@ -42,16 +42,23 @@ pub struct KafkaConsumer {
     /// Whether this static member has stopped. It keeps its partitions until its session ends, so
     /// that it gets them back if it restarts with the same instance id.
     pub is_suspended: bool,
+    /// Set if this member of a mixed group uses the classic protocol.
+    pub classic: Option<ClassicConsumer>,
 }
 
 impl KafkaConsumer {
     pub(super) const fn new(assignor: Option<Assignor>, client_host: String) -> Self {
-        Self { assignor, client_host, is_suspended: false }
+        Self { assignor, client_host, is_suspended: false, classic: None }
+    }
+
+    pub(super) fn from_classic(classic: ClassicConsumer) -> Self {
+        let client_host = classic.settings.client_host.clone();
+        Self { assignor: None, client_host, is_suspended: false, classic: Some(classic) }
     }
 }
 
 impl Group {
-    /// Looks up a member that is a KIP-848 consumer.
+    /// Looks up a member that is a KIP-848 consumer, or a classic consumer in a mixed group.
     #[must_use]
     pub fn kafka_consumer(&self, id: &str) -> Option<&KafkaConsumer> {
         self.kafka_consumers()?.get(id)
@@ -105,19 +112,30 @@ impl Group {
         let merged = self.check_join(join, topics)?;
         let predecessor = self.same_instance(join);
         let predecessor = predecessor.and_then(|id| self.kafka_consumer(id.as_str()));
-        if predecessor.is_some_and(|predecessor| !predecessor.is_suspended) {
+        // A static classic member stops without telling the coordinator, so it is just fenced.
+        if predecessor.is_some_and(|other| !other.is_suspended && other.classic.is_none()) {
             let message = "another member with this instance id is still running";
             return Err(Rejection::new(ErrorCode::UnreleasedInstanceId, message));
         }
         // Record which assignor this consumer asks for before applying the join. The join runs the
         // assignor that most members ask for, and that count must include this consumer.
+        let is_same = self.set_kafka_consumer(&join.member, consumer.clone()) == Some(consumer);
+        Ok(self.admit(join, merged, now) || !is_same)
+    }
+
+    /// Stores a member's Kafka state, and returns the previous one.
+    pub(super) fn set_kafka_consumer(
+        &mut self,
+        id: &MemberId,
+        consumer: KafkaConsumer,
+    ) -> Option<KafkaConsumer> {
         let mut consumers = match std::mem::take(&mut self.protocol) {
             Protocol::Consumer(consumers) => consumers,
             Protocol::Native | Protocol::Classic(_) => BTreeMap::new(),
         };
-        let is_same = consumers.insert(join.member.clone(), consumer.clone()) == Some(consumer);
+        let previous = consumers.insert(id.clone(), consumer);
         self.protocol = Protocol::Consumer(consumers);
-        Ok(self.admit(join, merged, now) || !is_same)
+        previous
     }
 
     /// Marks a static member as stopped, and releases the partitions that were revoked from it.
@@ -130,12 +148,13 @@ impl Group {
             Protocol::Consumer(consumers) => consumers.get_mut(id),
             Protocol::Native | Protocol::Classic(_) => None,
         };
+        let consumer = consumer.filter(|consumer| consumer.classic.is_none());
         let Some(consumer) = consumer else { return Err(self.unknown_member(id)) };
         let was_suspended = std::mem::replace(&mut consumer.is_suspended, true);
         Ok(self.acknowledge(id, &BTreeSet::new(), now)? || !was_suspended)
     }
 
-    const fn kafka_consumers(&self) -> Option<&BTreeMap<MemberId, KafkaConsumer>> {
+    pub(super) const fn kafka_consumers(&self) -> Option<&BTreeMap<MemberId, KafkaConsumer>> {
         match &self.protocol {
             Protocol::Consumer(consumers) => Some(consumers),
             Protocol::Native | Protocol::Classic(_) => None,

@@ -1,20 +1,27 @@
 //! The bytes that classic consumers exchange through the coordinator.
 //!
-//! The coordinator never needs them to rebalance a group. It reads them to show subscriptions and
-//! assignments and to protect the offsets of subscribed topics. It writes them to describe
-//! server-assigned members to tools that know only the classic protocol.
+//! In a classic group, the coordinator reads them only to show subscriptions and assignments and to
+//! protect the offsets of subscribed topics. In a mixed group, it takes the place of the group's
+//! leader, so the state machine reads and writes them. Every release must then read them alike.
 //!
 //! ```text
-//! subscription  version i16 | count i32 | topic ...                                  | user data
-//! assignment    version i16 | count i32 | (topic | count i32 | partition i32 ...) ... | user data
+//! subscription  version i16 | count i32 | topic ... | user data | since version 1: partitions
+//! assignment    version i16 | partitions | user data
+//! partitions    count i32 | (topic | count i32 | partition i32 ...) ...
+//! user data     length i32, or -1 | bytes
 //! topic         length i16 | UTF-8
 //! ```
 //!
-//! Later versions only append fields, so everything from the user data on is ignored.
+//! Later versions only append fields, which are ignored.
+
+use std::collections::BTreeSet;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use tidelog_types::{PartitionId, TopicId};
+
 use super::{ClassicGroup, ClassicMember};
+use crate::group::Group;
 
 /// The protocol type of consumers, as opposed to Connect workers, for example.
 pub const PROTOCOL_TYPE: &str = "consumer";
@@ -52,12 +59,46 @@ pub fn write_assignment(topics: &[(&str, &[i32])]) -> Bytes {
     })
 }
 
-fn read_subscription(bytes: &[u8]) -> Option<Vec<&str>> {
+/// Encodes an assignment of the group's partitions. Leaves out topics that have been deleted.
+#[must_use]
+pub fn encode_assignment(group: &Group, partitions: &BTreeSet<(TopicId, PartitionId)>) -> Bytes {
+    let partitions = Vec::from_iter(partitions);
+    let topics = partitions.chunk_by(|a, b| a.0 == b.0).filter_map(|topic| {
+        let numbers = topic.iter().map(|(_, partition)| partition.0 as i32);
+        Some((group.topic_name(topic[0].0)?.as_str(), Vec::from_iter(numbers)))
+    });
+    let topics: Vec<_> = topics.collect();
+    write_assignment(&Vec::from_iter(topics.iter().map(|(name, numbers)| (*name, &**numbers))))
+}
+
+pub(super) fn read_subscription(bytes: &[u8]) -> Option<Vec<&str>> {
     read_list(&mut bytes.get(2..)?, read_topic)
 }
 
-fn read_assignment(bytes: &[u8]) -> Option<Vec<(&str, Vec<u32>)>> {
-    read_list(&mut bytes.get(2..)?, |rest| {
+/// Reads the partitions that a subscription lists as owned.
+pub(super) fn read_owned(mut subscription: &[u8]) -> Option<Vec<(&str, Vec<u32>)>> {
+    let rest = &mut subscription;
+    if rest.try_get_i16().ok()? < 1 {
+        return Some(Vec::new());
+    }
+    read_list(rest, read_topic)?;
+    let user_data = usize::try_from(rest.try_get_i32().ok()?).unwrap_or(0);
+    *rest = rest.get(user_data..)?;
+    read_partitions(rest)
+}
+
+pub(super) fn read_assignment(bytes: &[u8]) -> Option<Vec<(&str, Vec<u32>)>> {
+    read_partitions(&mut bytes.get(2..)?)
+}
+
+/// Whether the assignor has attached data of its own to an assignment.
+pub(super) fn has_user_data(assignment: &[u8]) -> bool {
+    let rest = &mut assignment.get(2..).unwrap_or_default();
+    read_partitions(rest).is_some() && rest.try_get_i32().is_ok_and(|length| length > 0)
+}
+
+fn read_partitions<'a>(rest: &mut &'a [u8]) -> Option<Vec<(&'a str, Vec<u32>)>> {
+    read_list(rest, |rest| {
         Some((read_topic(rest)?, read_list(rest, |rest| rest.try_get_u32().ok())?))
     })
 }
@@ -117,6 +158,7 @@ mod tests {
             let mut flipped = bytes.to_vec();
             flipped[bit / 8] ^= 1 << (bit % 8);
             let _either = (read_assignment(&flipped), read_subscription(&flipped));
+            let _either = (read_owned(&flipped), has_user_data(&flipped));
         }
     }
 }

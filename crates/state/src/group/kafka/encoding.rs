@@ -2,25 +2,31 @@
 //!
 //! ```text
 //! tag u8 | body, fields in the order of the enum
-//!   1 classic join     4 classic leave      7 commit
-//!   2 complete join    5 consumer join      8 forget
-//!   3 classic sync     6 consumer suspend
+//!   1 classic join     5 consumer join       9 upgrade      13 expire offsets
+//!   2 complete join    6 consumer suspend   10 mixed join
+//!   3 classic sync     7 commit             11 downgrade
+//!   4 classic leave    8 forget             12 count idle
 //!
 //! settings     instance option text | client_id text | client_host text | session_timeout_ms u32
 //!              | rebalance_timeout_ms u32 | protocols list of (name text, metadata bytes)
 //! assignments  list of (member text, assignment bytes), by member
 //! assignor     u8: 0 none, 1 uniform, 2 range
+//! searched     list of text, ascending
+//! interval     milliseconds u64
 //! bytes        length u32 | bytes
 //! ```
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use tidelog_types::{InstanceId, MemberId};
+use tidelog_types::{InstanceId, LogIndex, MemberId, TopicName};
 
 use super::{Assignor, ClassicSettings, KafkaCommand};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 use crate::group::command::{read_join, read_offset, write_join, write_offset};
 use crate::group::encoding::{read_timeout, read_topics, write_timeout, write_topics};
+use crate::group::idle::millis;
 
 pub(in crate::group) fn write_command(writer: &mut Writer, command: &KafkaCommand) {
     match command {
@@ -67,6 +73,28 @@ pub(in crate::group) fn write_command(writer: &mut Writer, command: &KafkaComman
             writer.list(offsets.iter(), write_offset);
         }
         KafkaCommand::Forget => writer.u8(8),
+        KafkaCommand::Upgrade { join, topics, assignor, client_host, searched } => {
+            writer.u8(9);
+            write_join(writer, join);
+            write_topics(writer, topics);
+            write_assignor(writer, *assignor);
+            writer.text(client_host);
+            writer.list(searched.iter().map(TopicName::as_str), Writer::text);
+        }
+        KafkaCommand::MixedJoin { member, is_new, settings, topics } => {
+            writer.u8(10);
+            writer.text(member.as_str());
+            writer.flag(*is_new);
+            write_settings(writer, settings);
+            write_topics(writer, topics);
+        }
+        KafkaCommand::Downgrade => writer.u8(11),
+        KafkaCommand::CountIdle { since, interval } => {
+            writer.u8(12);
+            writer.option(since.map(|mark| mark.0), Writer::u64);
+            writer.u64(millis(*interval));
+        }
+        KafkaCommand::ExpireOffsets { mark } => writer.tag(13).u64(mark.0),
     }
 }
 
@@ -100,6 +128,25 @@ pub(in crate::group) fn read_command(reader: &mut Reader<'_>) -> Result<KafkaCom
             offsets: reader.list(read_offset)?,
         },
         8 => KafkaCommand::Forget,
+        9 => KafkaCommand::Upgrade {
+            join: read_join(reader)?,
+            topics: read_topics(reader)?,
+            assignor: read_assignor(reader)?,
+            client_host: reader.text()?,
+            searched: reader.ascending(Reader::parse)?,
+        },
+        10 => KafkaCommand::MixedJoin {
+            member: reader.parse()?,
+            is_new: reader.flag()?,
+            settings: read_settings(reader)?,
+            topics: read_topics(reader)?,
+        },
+        11 => KafkaCommand::Downgrade,
+        12 => KafkaCommand::CountIdle {
+            since: reader.option(Reader::u64)?.map(LogIndex),
+            interval: Duration::from_millis(reader.u64()?),
+        },
+        13 => KafkaCommand::ExpireOffsets { mark: LogIndex(reader.u64()?) },
         _ => return Err(reader.malformed()),
     })
 }

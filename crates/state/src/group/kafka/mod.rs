@@ -10,7 +10,8 @@
 //!   [`Member`](super::Member), so it can share a group with native members. [`KafkaConsumer`]
 //!   holds the few settings that only it has.
 //!
-//! Unlike in Kafka, a group can change its protocol only while it is empty.
+//! A running group of Kafka consumers can change its protocol (`migration`). On the way it is a
+//! *mixed* group: a server-assigned group in which some members are [`ClassicConsumer`]s.
 //!
 //! Every [`KafkaCommand`] needs the cluster's feature level to be `kafka` or higher. A group gets
 //! the state in this module only when a Kafka client joins it. For all other groups, native
@@ -22,18 +23,22 @@ mod commit;
 mod consumer;
 pub mod consumer_protocol;
 mod encoding;
+mod migration;
+mod mixed;
 mod range;
 mod rebalance;
 pub(super) mod snapshot;
 
 use std::collections::BTreeMap;
 
-use tidelog_types::{ErrorCode, MemberId, Timestamp};
+use tidelog_types::{ErrorCode, LogIndex, MemberId, Timestamp};
 
 pub use classic::{ClassicGroup, ClassicMember, ClassicSettings, Phase};
 pub use command::KafkaCommand;
 pub use consumer::{Assignor, KafkaConsumer};
 pub(super) use encoding::{read_command, write_command};
+pub use mixed::ClassicConsumer;
+pub(super) use mixed::classic_members_running;
 pub use rebalance::{CLASSIC_GROUP_BYTES_MAX, CLASSIC_MEMBER_BYTES_MAX, CLASSIC_PROTOCOLS_MAX};
 
 use super::{Group, Outcome, Rejection};
@@ -81,8 +86,8 @@ impl Group {
         self.member_count() == 0 && self.offsets.is_empty() && self.staged.is_empty()
     }
 
-    /// Checks that the group can accept a member that uses server-side assignment. Such members
-    /// cannot share a group with members that use Kafka's classic protocol.
+    /// Checks that the group can accept a member that uses server-side assignment. A classic group
+    /// that has members needs [`KafkaCommand::Upgrade`] first.
     ///
     /// # Errors
     /// `INCONSISTENT_GROUP_PROTOCOL` if the group has classic members.
@@ -90,9 +95,7 @@ impl Group {
         if self.member_count() == self.members.len() {
             return Ok(());
         }
-        let message = "the group has members that use Kafka's classic protocol: stop them first, \
-                       or use another group id";
-        Err(Rejection::new(ErrorCode::InconsistentGroupProtocol, message))
+        Err(classic_members_running())
     }
 
     /// Checks that the group's offsets can be reset. They cannot while it has classic members,
@@ -104,10 +107,11 @@ impl Group {
         self.check_no_classic_members().map_err(|_| kafka_members_running())
     }
 
-    /// Executes the command. Returns its outcome and whether the group changed.
+    /// Executes the command, which is at `index` in the log. Returns its outcome and whether the group changed.
     pub(super) fn apply_kafka(
         &mut self,
         command: &KafkaCommand,
+        index: LogIndex,
         now: Timestamp,
     ) -> Result<(Outcome, bool), Rejection> {
         let changed = match command {
@@ -136,6 +140,18 @@ impl Group {
             KafkaCommand::Forget => {
                 self.is_vacant() && std::mem::take(&mut self.protocol) != Protocol::Native
             }
+            KafkaCommand::Upgrade { join, topics, assignor, client_host, searched } => {
+                let consumer = KafkaConsumer::new(*assignor, client_host.clone());
+                self.upgrade(join, consumer, (topics, searched), now)?
+            }
+            KafkaCommand::MixedJoin { member, is_new, settings, topics } => {
+                self.join_mixed(member, *is_new, settings, topics, now)?
+            }
+            KafkaCommand::Downgrade => self.downgrade(),
+            KafkaCommand::CountIdle { since, interval } => {
+                self.count_idle(*since, *interval, index)
+            }
+            KafkaCommand::ExpireOffsets { mark } => self.expire_offsets(*mark),
         };
         debug_assert!(self.is_protocol_consistent(), "the command broke an invariant of the group");
         Ok((Outcome::Done, changed))
@@ -145,7 +161,10 @@ impl Group {
     pub(super) fn is_protocol_consistent(&self) -> bool {
         match &self.protocol {
             Protocol::Native => true,
-            Protocol::Consumer(kafka) => kafka.keys().all(|id| self.members.contains_key(id)),
+            Protocol::Consumer(kafka) => {
+                kafka.keys().all(|id| self.members.contains_key(id))
+                    && self.are_classic_consumers_consistent()
+            }
             Protocol::Classic(classic) => self.members.is_empty() && classic.is_consistent(),
         }
     }

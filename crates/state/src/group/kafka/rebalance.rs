@@ -150,20 +150,7 @@ impl ClassicGroup {
         if !self.members.is_empty() && protocol_type != self.protocol_type {
             return Err(inconsistent("its members have another protocol type"));
         }
-        let is_common = |name: &str| others.iter().all(|other| other.metadata(name).is_some());
-        if !settings.protocols.iter().any(|(name, _)| is_common(name)) {
-            return Err(inconsistent("its members support none of this member's protocols"));
-        }
-        let bytes: usize = others.iter().map(|other| other.protocol_bytes()).sum();
-        let limit = if others.len() >= MEMBERS_MAX {
-            format!("{MEMBERS_MAX} members")
-        } else if bytes + settings.protocol_bytes() > CLASSIC_GROUP_BYTES_MAX {
-            format!("{CLASSIC_GROUP_BYTES_MAX} bytes of member metadata")
-        } else {
-            return Ok(());
-        };
-        let message = format!("the group is at its limit of {limit}");
-        Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message))
+        check_compatible(&others, settings)
     }
 
     /// Stores the member. It inherits the assignment, instance id and leadership of `previous`.
@@ -263,7 +250,7 @@ impl ClassicGroup {
 
     /// Chooses the protocol for the next generation. Each member votes for its most preferred
     /// protocol among those that all members support.
-    fn elect_protocol(&self) -> Option<String> {
+    pub(super) fn elect_protocol(&self) -> Option<String> {
         let offered = self.members.values().next()?.settings.protocols.iter();
         let common = offered.map(|(name, _)| name).filter(|name| self.all_support(name));
         let mut votes: BTreeMap<&String, usize> = common.map(|name| (name, 0)).collect();
@@ -277,6 +264,28 @@ impl ClassicGroup {
     }
 }
 
-fn inconsistent(reason: &str) -> Rejection {
+/// Checks that a member shares a protocol with the other classic members, and that all of them are
+/// within the limits of a classic group.
+pub(super) fn check_compatible(
+    others: &[&ClassicSettings],
+    settings: &ClassicSettings,
+) -> Result<(), Rejection> {
+    let is_common = |name: &str| others.iter().all(|other| other.metadata(name).is_some());
+    if !settings.protocols.iter().any(|(name, _)| is_common(name)) {
+        return Err(inconsistent("its members support none of this member's protocols"));
+    }
+    let bytes: usize = others.iter().map(|other| other.protocol_bytes()).sum();
+    let limit = if others.len() >= MEMBERS_MAX {
+        format!("{MEMBERS_MAX} members")
+    } else if bytes + settings.protocol_bytes() > CLASSIC_GROUP_BYTES_MAX {
+        format!("{CLASSIC_GROUP_BYTES_MAX} bytes of member metadata")
+    } else {
+        return Ok(());
+    };
+    let message = format!("the group is at its limit of {limit}");
+    Err(Rejection::new(ErrorCode::GroupMaxSizeReached, message))
+}
+
+pub(super) fn inconsistent(reason: &str) -> Rejection {
     Rejection::new(ErrorCode::InconsistentGroupProtocol, format!("cannot join the group: {reason}"))
 }

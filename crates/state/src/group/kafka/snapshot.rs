@@ -2,7 +2,9 @@
 //!
 //! ```text
 //! protocol     0 (native), 1 | consumers, or 2 | classic
-//! consumers    list, by id, of (id text, assignor, client_host text, is_suspended u8)
+//! consumers    list, by id, of (id text, assignor, client_host text, is_suspended u8,
+//!              since version 4: option mixed)
+//!   mixed      settings | generation u32 | assigned list of (topic u128, partition u32), ascending
 //! classic      phase u8 | generation u32 | protocol_type text | protocol option text
 //!              | leader option text | members
 //!   phase      0 empty, 1 preparing, 2 completing, 3 stable
@@ -12,11 +14,12 @@
 use tidelog_types::MemberId;
 
 use super::encoding::{read_assignor, read_bytes, read_settings, write_assignor, write_settings};
-use super::{ClassicGroup, ClassicMember, KafkaConsumer, Phase, Protocol};
+use super::{ClassicConsumer, ClassicGroup, ClassicMember, KafkaConsumer, Phase, Protocol};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
+use crate::group::encoding::{read_partitions, write_partition};
 
-pub(in crate::group) fn write_protocol(writer: &mut Writer, protocol: &Protocol) {
+pub(in crate::group) fn write_protocol(writer: &mut Writer, protocol: &Protocol, version: u8) {
     match protocol {
         Protocol::Native => writer.u8(0),
         Protocol::Consumer(consumers) => {
@@ -26,6 +29,9 @@ pub(in crate::group) fn write_protocol(writer: &mut Writer, protocol: &Protocol)
                 write_assignor(writer, consumer.assignor);
                 writer.text(&consumer.client_host);
                 writer.flag(consumer.is_suspended);
+                if version >= 4 {
+                    writer.option(consumer.classic.as_ref(), write_mixed);
+                }
             });
         }
         Protocol::Classic(classic) => {
@@ -51,6 +57,21 @@ fn read_consumer(reader: &mut Reader<'_>) -> Result<KafkaConsumer, DecodeError> 
         assignor: read_assignor(reader)?,
         client_host: reader.text()?,
         is_suspended: reader.flag()?,
+        classic: if reader.version() >= 4 { reader.option(read_mixed)? } else { None },
+    })
+}
+
+fn write_mixed(writer: &mut Writer, consumer: &ClassicConsumer) {
+    write_settings(writer, &consumer.settings);
+    writer.u32(consumer.generation);
+    writer.list(consumer.assigned.iter(), write_partition);
+}
+
+fn read_mixed(reader: &mut Reader<'_>) -> Result<ClassicConsumer, DecodeError> {
+    Ok(ClassicConsumer {
+        settings: read_settings(reader)?,
+        generation: reader.u32()?,
+        assigned: read_partitions(reader)?,
     })
 }
 
