@@ -1,6 +1,6 @@
 //! The periodic work of a coordinator's leader: expires members that exceed their session or
-//! rebalance timeout, runs the timers of classic groups, and updates consumer groups when their
-//! topics change.
+//! rebalance timeout, runs the timers of classic and abandoned groups, and updates consumer groups
+//! when their topics change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,6 +93,7 @@ async fn check_groups(
     let changes = *led.coordinator.changes().borrow();
     let mut commands = expire_commands(core, id, &led.coordinator.groups());
     commands.extend(kafka::due_commands(core, led, &led.coordinator.groups()));
+    commands.extend(kafka::retention_commands(core, led));
 
     // This broker's metadata may be older than the groups' state, for example after a restart.
     // Catch up first, or topics that it does not know yet would look deleted.

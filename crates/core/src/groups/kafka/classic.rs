@@ -8,7 +8,7 @@ use tidelog_types::{ErrorCode, InstanceId, MemberId};
 use tracing::info;
 
 use super::local::{LocalGroup, instance_id, known_member_id, unknown_member};
-use super::{Response, consumer};
+use super::{Response, consumer, migration};
 use crate::auth::Operation;
 use crate::cluster::rejected;
 use crate::{Error, Session};
@@ -73,12 +73,18 @@ impl Session {
         Box::pin(async move {
             let group = LocalGroup::open(self, Operation::Read, group)?;
             let (id, instance) = (known_member_id(member.id)?, instance_id(member.instance)?);
-            let phase = |known: Option<&Group>| {
-                in_generation(known, &id, instance.as_ref(), generation).map(ClassicGroup::phase)
+            let must_rejoin = |known: Option<&Group>| {
+                if let Some((known, consumer)) = migration::identify(known, &id, instance.as_ref())?
+                {
+                    consumer.check_generation(generation.try_into().ok()).map_err(rejected)?;
+                    return Ok(known.must_rejoin(id.as_str()));
+                }
+                let classic = in_generation(known, &id, instance.as_ref(), generation)?;
+                Ok(classic.phase() == Phase::Preparing)
             };
-            let phase = group.check(phase).await?;
+            let must_rejoin = group.check(must_rejoin).await?;
             group.record_heartbeat(&id);
-            if phase == Phase::Preparing { Err(rebalancing()) } else { Ok(()) }
+            if must_rejoin { Err(rebalancing()) } else { Ok(()) }
         })
     }
 
@@ -125,6 +131,10 @@ async fn sync(
     let (id, instance) =
         (known_member_id(request.member.id)?, instance_id(request.member.instance)?);
     let check = |known: Option<&Group>| {
+        if let Some((_, consumer)) = migration::identify(known, &id, instance.as_ref())? {
+            consumer.check_generation(request.generation.try_into().ok()).map_err(rejected)?;
+            return Ok((consumer.generation, None));
+        }
         let classic = in_generation(known, &id, instance.as_ref(), request.generation)?;
         check_protocol(classic, &request)?;
         let assigns = classic.phase() == Phase::Completing && classic.leader() == Some(&id);
@@ -140,11 +150,20 @@ async fn sync(
     if let Some(assignments) = assignments {
         group.record_heartbeat(&id);
         let member = id.clone();
-        group.propose(KafkaCommand::ClassicSync { member, generation, assignments }).await?;
-        let members = group.read(|known| known.map_or(0, Group::member_count));
-        info!(group = %group.name, generation, members, "the group's leader sent its assignment");
+        let sent =
+            group.propose(KafkaCommand::ClassicSync { member, generation, assignments }).await;
+        // If the group has just become mixed, the coordinator's assignment replaces the leader's.
+        if !group.read(migration::is_server_assigned) {
+            sent?;
+            let members = group.read(|known| known.map_or(0, Group::member_count));
+            info!(group = %group.name, generation, members, "the group's leader sent its assignment");
+        }
     }
     let poll = |known: Option<&Group>| {
+        if let Some((known, consumer)) = migration::identify(known, &id, instance.as_ref())? {
+            consumer.check_generation(Some(generation)).map_err(|_| rebalancing())?;
+            return migration::assignment(known, consumer, &request).map(Some);
+        }
         let (classic, member) = identify(known, &id, instance.as_ref())?;
         if classic.generation() != generation || classic.phase() == Phase::Preparing {
             return Err(rebalancing());
@@ -164,8 +183,12 @@ fn check_protocol(classic: &ClassicGroup, request: &ClassicSync<'_>) -> Result<(
     {
         return Ok(());
     }
+    Err(other_protocol())
+}
+
+pub(super) fn other_protocol() -> Error {
     let message = "the member's protocol type or protocol name differs from the group's";
-    Err(Error::new(ErrorCode::InconsistentGroupProtocol, message))
+    Error::new(ErrorCode::InconsistentGroupProtocol, message)
 }
 
 fn rebalancing() -> Error {
@@ -177,20 +200,34 @@ async fn leave(
     members: &[MemberRef<'_>],
 ) -> Result<Vec<Result<(), Error>>, Error> {
     group.linearize().await?;
-    let (found, is_classic) = group.read(|known| {
-        let found = members.iter().map(|member| find_leaving(group, known, *member));
-        (found.collect::<Vec<_>>(), known.and_then(Group::classic).is_some())
-    });
+    let found: Vec<_> = group
+        .read(|known| members.iter().map(|member| find_leaving(group, known, *member)).collect());
     let ids: BTreeSet<_> = found.iter().flatten().flatten().cloned().collect();
-    if !is_classic {
-        for id in &ids {
-            consumer::remove(group, id).await?;
-        }
-    } else if !ids.is_empty() {
-        group.propose(KafkaCommand::ClassicLeave { members: ids.clone() }).await?;
-        ids.iter().for_each(|member| info!(group = %group.name, %member, "member left the group"));
+    if !ids.is_empty() {
+        remove(group, &ids).await?;
     }
     Ok(found.into_iter().map(|found| found.map(drop)).collect())
+}
+
+/// Removes members. Each protocol has its own command for that, so this starts over if the group
+/// changes its protocol meanwhile.
+async fn remove(group: &LocalGroup<'_>, ids: &BTreeSet<MemberId>) -> Result<(), Error> {
+    let is_classic = || group.read(|known| known.and_then(Group::classic).is_some());
+    loop {
+        let was_classic = is_classic();
+        if was_classic {
+            group.propose(KafkaCommand::ClassicLeave { members: ids.clone() }).await?;
+            ids.iter()
+                .for_each(|member| info!(group = %group.name, %member, "member left the group"));
+        } else {
+            for id in ids {
+                consumer::remove(group, id).await?;
+            }
+        }
+        if is_classic() == was_classic {
+            return Ok(());
+        }
+    }
 }
 
 /// Finds the id of the member that a LeaveGroup request names. Returns `None` if there is no member

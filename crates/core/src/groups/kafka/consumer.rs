@@ -21,7 +21,7 @@ use tidelog_types::{ErrorCode, MemberId, PartitionId, TopicId, TopicName};
 use tracing::info;
 
 use super::local::{LocalGroup, instance_id};
-use super::{Client, MemberRef, Response, truncate};
+use super::{Client, MemberRef, Response, migration, truncate};
 use crate::auth::{Operation, Resource};
 use crate::coordinator::check_pattern;
 use crate::groups::coordinator::{Delivery, new_partitions};
@@ -139,7 +139,7 @@ async fn heartbeat(
 async fn leave(group: &LocalGroup<'_>, id: &MemberId, epoch: i32) -> Result<i32, Error> {
     group.linearize().await?;
     let is_static = group.read(|known| {
-        known?.kafka_consumer(id.as_str())?;
+        known?.kafka_consumer(id.as_str()).filter(|consumer| consumer.classic.is_none())?;
         Some(known?.member(id.as_str())?.instance.is_some())
     });
     match is_static {
@@ -202,6 +202,7 @@ fn settings(
     epoch: i32,
 ) -> Result<Settings, Error> {
     let found = known.and_then(|it| it.member(id.as_str()).zip(it.kafka_consumer(id.as_str())));
+    let found = found.filter(|(_, consumer)| consumer.classic.is_none());
     let (member, consumer) = found.ok_or_else(|| no_member(&group.name, id, known))?;
     if consumer.is_suspended || epoch > wire_epoch(member.epoch) {
         let message = format!("member {id} is not in epoch {epoch}: rejoin the group");
@@ -268,16 +269,32 @@ async fn join(
     client: Client<'_>,
     is_new: bool,
 ) -> Result<(), Error> {
-    let topics = prepare_join(group.session, &group.led, &group.name, &join.subscription).await?;
     let (member, client_id) = (join.member.clone(), join.client_id.clone());
     let client_host = truncate(client.host, CLIENT_ID_BYTES_MAX).to_owned();
-    group.propose(KafkaCommand::ConsumerJoin { join, topics, assignor, client_host }).await?;
+    let mut proposed = propose_join(group, join.clone(), assignor, client_host.clone()).await;
+    if migration::is_mismatch(&proposed) && migration::is_enabled(group).await? {
+        proposed = migration::upgrade(group, join, assignor, client_host).await;
+    }
+    proposed?;
     if is_new {
         info!(group = %group.name, %member, client_id, "member joined the group");
     } else {
         info!(group = %group.name, %member, client_id, "member changed its subscription");
     }
     Ok(())
+}
+
+async fn propose_join(
+    group: &LocalGroup<'_>,
+    join: Join,
+    assignor: Option<Assignor>,
+    client_host: String,
+) -> Result<(), Error> {
+    let topics = prepare_join(group.session, &group.led, &group.name, &join.subscription).await?;
+    group
+        .propose(KafkaCommand::ConsumerJoin { join, topics, assignor, client_host })
+        .await
+        .map(drop)
 }
 
 /// Hands revoked partitions over to their next owners, once it is certain that this consumer is not

@@ -1,6 +1,6 @@
 //! Lists, describes and deletes consumer groups in Kafka's terms.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tidelog_state::group::consumer_protocol::{
@@ -144,6 +144,18 @@ impl Session {
         })
     }
 
+    /// The ids of the members that still use the classic protocol in a [`GroupKind::Consumer`] group.
+    ///
+    /// # Errors
+    /// If the caller is not authorized, or this broker does not lead the group's coordinator.
+    pub fn classic_consumers(&self, group: &str) -> Result<BTreeSet<String>, Error> {
+        let group = LocalGroup::open(self, Operation::Describe, group)?;
+        Ok(group.read(|known| {
+            let consumers = known.into_iter().flat_map(Group::classic_consumers);
+            consumers.map(|(id, _)| id.to_string()).collect()
+        }))
+    }
+
     /// Deletes an empty group whose coordinator this broker leads.
     #[inline(never)]
     pub fn delete_kafka_group<'a>(&'a self, group: &'a str) -> Response<'a, ()> {
@@ -234,6 +246,8 @@ fn assigned_members(session: &Session, group: &Group) -> Vec<MemberDescription> 
         let topics: Vec<_> =
             topics.filter(|it| session.may_describe(Resource::Topic(it))).collect();
         let assigned: Vec<_> = owned.iter().map(|it| (&*it.name, &*it.partitions)).collect();
+        let classic = consumer.and_then(|consumer| consumer.classic.as_ref());
+        let generation = classic.map(|classic| classic.generation as i32);
         let is_suspended = consumer.is_some_and(|it| it.is_suspended);
         MemberDescription {
             id: id.to_string(),
@@ -242,7 +256,7 @@ fn assigned_members(session: &Session, group: &Group) -> Vec<MemberDescription> 
             client_host: consumer.map(|it| it.client_host.clone()).unwrap_or_default(),
             metadata: write_subscription(&topics),
             assignment: write_assignment(&assigned),
-            epoch: if is_suspended { -2 } else { wire_epoch(member.epoch) },
+            epoch: if is_suspended { -2 } else { generation.unwrap_or(wire_epoch(member.epoch)) },
             topics,
             pattern: member.subscription.pattern.clone(),
             owned,

@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::classic::identify;
 use super::local::{LocalGroup, instance_id, known_member_id};
-use super::{Client, MemberRef, Response, truncate};
+use super::{Client, MemberRef, Response, migration, truncate};
 use crate::auth::Operation;
 use crate::cluster::rejected;
 use crate::{Error, Session};
@@ -57,7 +57,7 @@ pub struct Generation {
     /// The protocol that was chosen from those that the members support. For consumers, this names
     /// the assignor.
     pub protocol: String,
-    /// The member that computes the assignment.
+    /// The member that computes the assignment. If the coordinator does that, no member has this id.
     pub leader: MemberId,
     /// Set if this static member has just replaced the leader of a stable group. Holds the old
     /// leader's member id. The existing assignment stays valid, so the member must not compute a
@@ -132,21 +132,36 @@ async fn enter_rebalance(
     let old_leader = group.read(|known| known?.classic()?.leader().cloned());
     loop {
         group.record_heartbeat(&id);
-        let (member, protocol_type) = (id.clone(), protocol_type.clone());
-        let join =
-            KafkaCommand::ClassicJoin { member, is_new, protocol_type, settings: settings.clone() };
-        group.propose(join).await?;
+        let is_mixed = group.read(migration::is_server_assigned);
+        let proposed = if is_mixed && migration::is_enabled(group).await? {
+            migration::join_mixed(group, &id, is_new, &protocol_type, &settings).await
+        } else {
+            let (member, protocol_type, settings) =
+                (id.clone(), protocol_type.clone(), settings.clone());
+            let join = KafkaCommand::ClassicJoin { member, is_new, protocol_type, settings };
+            group.propose(join).await.map(drop)
+        };
+        if migration::is_mismatch(&proposed)
+            && is_mixed != group.read(migration::is_server_assigned)
+        {
+            continue;
+        }
+        proposed?;
         if std::mem::take(&mut is_new) {
             let (client_id, instance) =
                 (settings.client_id.as_str(), instance.map(InstanceId::as_str));
             info!(group = %group.name, member = %id, client_id, instance, "member joined the group");
         }
         let poll = |known: Option<&Group>| {
+            if let Some((_, consumer)) = migration::identify(known, &id, instance)? {
+                return Ok(Some(is_mixed.then(|| migration::generation(&id, consumer))));
+            }
             let (classic, member) = identify(known, &id, instance)?;
             Ok((!member.has_joined).then(|| generation(classic, &id, old_leader.as_ref())))
         };
-        // `None` means that another rebalance began before this task could read the generation.
-        // Instead of telling the client to join again, loop and join again on its behalf.
+        // `None` means that another rebalance began, or the group changed its protocol, before this
+        // task could read the generation. Instead of telling the client to join again, loop and join
+        // again on its behalf.
         if let Some(generation) = group.park(&id, poll).await? {
             return Ok(generation);
         }

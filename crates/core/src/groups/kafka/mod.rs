@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `join`, `classic` | the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup |
 //! | `consumer` | the heartbeat of KIP-848 |
+//! | `migration` | both protocols in one group, while it changes from one to the other |
 //! | `offsets` | committing, fetching and deleting offsets |
 //! | `resets` | auditing the commits that reset offsets |
 //! | `describe` | listing, describing and deleting groups |
@@ -23,6 +24,7 @@ mod describe;
 mod find;
 mod join;
 mod local;
+mod migration;
 mod offsets;
 mod resets;
 

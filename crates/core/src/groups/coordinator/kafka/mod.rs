@@ -6,6 +6,7 @@
 
 mod delivery;
 mod pending;
+mod retention;
 mod timers;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,8 @@ use tidelog_types::{GroupName, MemberId};
 
 pub(crate) use delivery::Delivery;
 use pending::PendingMembers;
+use retention::Retention;
+pub(super) use retention::retention_commands;
 use timers::Timer;
 pub(super) use timers::due_commands;
 
@@ -23,6 +26,7 @@ pub(crate) struct KafkaMemory {
     pub(crate) pending: PendingMembers,
     pub(crate) deliveries: BTreeMap<(GroupName, MemberId), Delivery>,
     timers: BTreeMap<GroupName, Timer>,
+    retention: Retention,
 }
 
 impl KafkaMemory {

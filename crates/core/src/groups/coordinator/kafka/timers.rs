@@ -55,6 +55,10 @@ pub(crate) fn due_commands(
         if let Some(classic) = group.classic() {
             due.extend(expire_silent(core, led, name, classic));
         }
+        if group.can_downgrade() {
+            info!(group = %name, "only classic members remain: the group returns to their protocol");
+            due.push(KafkaCommand::Downgrade);
+        }
         if let Some(stage) = timed_stage(group) {
             let mut timer = Timer::observe(previous.remove(name), stage, group.member_count());
             let initial_delay = core.config.kafka.group_initial_rebalance_delay.0;
