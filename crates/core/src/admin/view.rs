@@ -72,6 +72,8 @@ pub struct BrokerInfo {
     pub group_initial_rebalance_delay: Duration,
     /// The session timeout of members of KIP-848 groups.
     pub group_session_timeout: Duration,
+    /// How long an abandoned consumer group keeps its offsets. `None` if it keeps them forever.
+    pub offsets_retention: Option<Duration>,
 }
 
 /// The resources that have configs.
@@ -204,6 +206,7 @@ impl AdminView {
             default_replication_factor: REPLICATION_FACTOR_DEFAULT_MAX.min(brokers as u32),
             group_initial_rebalance_delay: kafka.group_initial_rebalance_delay.0,
             group_session_timeout: kafka.group_session_timeout.0,
+            offsets_retention: Some(kafka.offsets_retention.0).filter(|time| !time.is_zero()),
         })
     }
 

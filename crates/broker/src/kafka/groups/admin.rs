@@ -21,6 +21,10 @@ use crate::kafka::operations::group_operations;
 
 /// The `member_type` of a member whose partitions the coordinator assigns.
 const CONSUMER_MEMBER: i8 = 1;
+/// The `member_type` of a member that uses the classic protocol in such a group.
+const CLASSIC_MEMBER: i8 = 0;
+/// The `member_type` of a member whose protocol is not known.
+const UNKNOWN_MEMBER: i8 = -1;
 
 /// The type and the protocol type of a share group.
 const SHARE: &str = "share";
@@ -139,7 +143,9 @@ pub(in crate::kafka) async fn consumer_group_describe(
             Ok(group) if group.summary.kind == GroupKind::Consumer => {
                 let is_requested = request.include_authorized_operations;
                 let operations = group_operations(&cx.session, &group_id, is_requested);
-                groups.push(consumer_group(group, operations));
+                let mut described = consumer_group(group, operations);
+                mark_classic_members(cx, &mut described);
+                groups.push(described);
                 continue;
             }
             // `GROUP_ID_NOT_FOUND` makes an admin client retry with `DescribeGroups`, which can
@@ -170,6 +176,19 @@ fn consumer_group(group: GroupDescription, authorized_operations: i32) -> consum
         members: group.members.into_iter().map(consumer_member).collect(),
         authorized_operations,
         ..Default::default()
+    }
+}
+
+/// Sets the type of each member that still uses the classic protocol (KIP-1099).
+fn mark_classic_members(cx: &Context, group: &mut consumer::DescribedGroup) {
+    let classic = cx.session.classic_consumers(&group.group_id);
+    for member in &mut group.members {
+        member.member_type = match &classic {
+            Ok(classic) if classic.contains(&member.member_id) => CLASSIC_MEMBER,
+            Ok(_) => CONSUMER_MEMBER,
+            // The coordinator has just moved.
+            Err(_) => UNKNOWN_MEMBER,
+        };
     }
 }
 

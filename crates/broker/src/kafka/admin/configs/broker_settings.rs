@@ -25,6 +25,11 @@ pub(super) fn settings(broker: &BrokerInfo) -> Vec<Setting> {
     };
     let listener = broker.address.as_ref().map(|address| format!("PLAINTEXT://{address}"));
     let rebalance_delay = broker.group_initial_rebalance_delay.as_millis();
+    // Kafka has no value for "forever", so report the highest one: about 4,000 years.
+    let offsets_retention = match broker.offsets_retention {
+        Some(time) => set("offsets.retention.minutes", Int, &time.as_millis().div_ceil(60_000)),
+        None => fixed("offsets.retention.minutes", Int, &i32::MAX),
+    };
     vec![
         optional("advertised.listeners", List, listener),
         set("auto.create.topics.enable", Boolean, &broker.auto_create_topics),
@@ -44,6 +49,7 @@ pub(super) fn settings(broker: &BrokerInfo) -> Vec<Setting> {
         set("max.connections", Int, &broker.connections_max),
         set("node.id", Int, &broker.id),
         set("num.partitions", Int, &broker.default_partitions),
+        offsets_retention,
         fixed("process.roles", List, &"broker,controller"),
     ]
 }
