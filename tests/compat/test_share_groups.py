@@ -121,7 +121,7 @@ def test_batch_headers_count_against_fetch_max_bytes(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_finished", [False, True], ids=["available", "finished"])
-def test_an_acknowledgement_fails_after_the_lock_has_expired(
+def test_a_late_acknowledgement_fails_unless_the_record_is_finished(
     pytestconfig: pytest.Config, rdkafka: Rdkafka, topic: str, group: str, is_finished: bool
 ) -> None:
     # Kafka allows no lock below 15 s.
@@ -141,8 +141,10 @@ def test_an_acknowledgement_fails_after_the_lock_has_expired(
             time.sleep(lock_s + 2)
         slow.acknowledge(first, AcknowledgeType.ACCEPT)
         (error,) = slow.commit_sync(TIMEOUT_S).values()
-        assert error and error.args[0].code() == KafkaError.INVALID_RECORD_STATE
-        if not is_finished:
+        if is_finished:
+            assert error is None
+        else:
+            assert error and error.args[0].code() == KafkaError.INVALID_RECORD_STATE
             (again,) = wait_until(lambda: list(slow.poll(0.1)), "the second delivery")
             assert again.delivery_count() == 2
 

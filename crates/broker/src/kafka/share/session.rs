@@ -128,34 +128,19 @@ impl ShareSession {
         let mut none = BTreeMap::new();
         let receipts =
             self.acquired.get_mut(&key).map_or(&mut none, |acquired| &mut acquired.receipts);
-        let lease_ms = queue.queue().settings.lease_ms;
-        let settlements = settlements(receipts, batches, lease_ms);
-        let mut are_late = Vec::new();
+        let settlements = settlements(receipts, batches, queue.queue().settings.lease_ms);
         for (receipt, action) in settlements.iter().flatten() {
-            let previous = match action {
+            match action {
                 Action::Renew { .. } => receipts.insert(receipt.offset, (*receipt, Instant::now())),
                 _ => receipts.remove(&receipt.offset),
             };
-            let lock = Duration::from_millis(lease_ms);
-            are_late.push(previous.is_some_and(|(_, since)| since.elapsed() >= lock));
         }
         async move {
             let outcomes = queue
                 .settle(&settlements?)
                 .await
                 .map_err(|error| (read_code(&error), error.message))?;
-            // While the lock lasts, a finished record means that the relay has repeated this call.
-            // After that, another member or the delivery limit has finished it.
-            let is_refused = |(outcome, is_late)| match outcome {
-                SettleOutcome::Applied => false,
-                SettleOutcome::Finished => is_late,
-                _ => true,
-            };
-            if outcomes.into_iter().zip(are_late).any(is_refused) {
-                Err(not_acquired())
-            } else {
-                Ok(())
-            }
+            if outcomes.contains(&SettleOutcome::LeaseLost) { Err(not_acquired()) } else { Ok(()) }
         }
     }
 }
