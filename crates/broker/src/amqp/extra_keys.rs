@@ -1,7 +1,8 @@
 //! Reads the routing keys that a publisher adds with RabbitMQ's headers `CC` and `BCC`.
 
 use tidelog_amqp::{Properties, Value};
-use tidelog_core::queues::{self, EXTRA_KEYS_MAX};
+use tidelog_core::limits::EXTRA_KEYS_MAX;
+use tidelog_core::queues;
 use tidelog_proto::v1::{Record, RecordHeader};
 
 use super::fault::Fault;

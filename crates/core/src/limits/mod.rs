@@ -315,6 +315,9 @@ pub const SQS_VALUES_MAX: usize = 10_000;
 /// The largest SQS request that sends no message, or whose client may write to no topic.
 pub const SQS_CONTROL_BYTES_MAX: usize = 256 << 10;
 
+/// The most routing keys in the headers `CC` and `BCC` of one AMQP message.
+pub const EXTRA_KEYS_MAX: usize = 256;
+
 /// The largest AMQP message body, in bytes.
 pub const AMQP_BODY_BYTES_MAX: usize = 4 << 20;
 

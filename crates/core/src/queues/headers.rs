@@ -15,9 +15,6 @@ pub const ROUTING_KEY: &str = "amqp.routing_key";
 /// The header with a further routing key. A record may have several.
 pub const CC: &str = "amqp.cc";
 
-/// The most routing keys that a record may have in addition to its [`ROUTING_KEY`].
-pub const EXTRA_KEYS_MAX: usize = 256;
-
 /// The header with a record's [`Death`]s, as a JSON array that starts with the latest.
 pub(super) const HISTORY: &str = "dlq.history";
 

@@ -41,7 +41,7 @@ pub use self::calls::{
     Access, Consumer, ConsumerEvent, ConsumerOptions, NewQueue, PendingSend, QueueHandle, Queues,
     RedriveLimit, Redriven, Routes, share_groups,
 };
-pub use self::headers::{CC, Death, EXCHANGE, EXTRA_KEYS_MAX, ROUTING_KEY, deaths, is_made_up};
+pub use self::headers::{CC, Death, EXCHANGE, ROUTING_KEY, deaths, is_made_up};
 pub(crate) use self::headers::{digest, made_up_id, without_dead_letter_headers};
 pub(crate) use self::names::{exchange_resource, group_name, topic_name};
 pub(crate) use self::owners::{OwnerGuard, delete_orphans};

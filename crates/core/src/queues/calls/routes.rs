@@ -11,8 +11,9 @@ use super::exchanges::no_exchange;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::Error;
 use crate::auth::Operation;
+use crate::limits::EXTRA_KEYS_MAX;
 use crate::partition::headers::text_header;
-use crate::queues::{CC, EXTRA_KEYS_MAX, QualifiedName, Queue, ROUTING_KEY};
+use crate::queues::{CC, QualifiedName, Queue, ROUTING_KEY};
 use crate::security::permit::Route;
 
 /// The queues that a record was routed to, each once. Later changes of bindings don't affect them.

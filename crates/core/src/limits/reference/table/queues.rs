@@ -15,8 +15,14 @@ pub(super) fn rows() -> Vec<Row> {
         row("AMQP exchanges in a cluster", EXCHANGES_MAX.to_string(), "the channel is closed"),
         row("AMQP bindings in a cluster", BINDINGS_MAX.to_string(), "the channel is closed"),
         row("size of an AMQP message body", size(AMQP_BODY_BYTES_MAX), "the channel is closed"),
+        row("keys in `CC` and `BCC`", EXTRA_KEYS_MAX.to_string(), "the channel is closed"),
         row(
-            "unfinished messages of one AMQP connection",
+            "uncommitted AMQP messages of a broker",
+            "`limits.receive_bytes`, apart from other requests".to_owned(),
+            "the connection is closed",
+        ),
+        row(
+            "unfinished and uncommitted messages of one AMQP connection",
             "half of `limits.receive_bytes`".to_owned(),
             "the connection is closed",
         ),
