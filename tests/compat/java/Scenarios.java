@@ -95,6 +95,36 @@ record Scenarios(Clients clients, String topic, String group) {
         shareAndResume("group.protocol=consumer");
     }
 
+    public void aRunningGroupChangesItsProtocolAndChangesItBack() throws Exception {
+        String groupId = "group.id=" + group;
+        String assignor =
+                "partition.assignment.strategy=" + CooperativeStickyAssignor.class.getName();
+        try (var classic = clients.consumer(groupId, "heartbeat.interval.ms=100", assignor)) {
+            classic.subscribe(List.of(topic));
+            produce(0, 0, 1);
+            Clients.poll(classic, 1);
+            classic.commitSync();
+            TopicPartition moved;
+            try (var kip848 = clients.consumer(groupId, "group.protocol=consumer")) {
+                kip848.subscribe(List.of(topic));
+                Check.eventually(
+                        "one partition per member",
+                        () -> {
+                            Check.equal(0, classic.poll(Clients.POLL).count());
+                            Check.equal(0, kip848.poll(Clients.POLL).count());
+                            int held = classic.assignment().size() + kip848.assignment().size();
+                            Check.equal(true, held <= 2);
+                            return kip848.assignment().size() == 1;
+                        });
+                moved = kip848.assignment().iterator().next();
+                produce(moved.partition(), 0, 10);
+                long first = Clients.poll(kip848, 10).get(0).offset();
+                kip848.commitSync(Map.of(moved, new OffsetAndMetadata(first + 6)));
+            }
+            Check.equal("key-6", Clients.poll(classic, 4).get(0).key());
+        }
+    }
+
     public void theAdminClientRemovesAStaticMemberAndItsOffsets() throws Exception {
         produce(0, 0, 1);
         var first = Set.of(new TopicPartition(topic, 0));
