@@ -76,7 +76,7 @@ mod tests {
     fn sec1(scalar: &[u8]) -> PrivateKeyDer<'static> {
         let curve = &ECDSA_P256[KEY_TYPE_BYTES..];
         let fields = [(INTEGER, &[1][..]), (OCTET_STRING, scalar), (FIELD_0, curve)];
-        PrivateKeyDer::Sec1(der::encode_sequence(&fields).unwrap().into())
+        PrivateKeyDer::Sec1(der::encode_sequence(&fields).expect("the fields are short").into())
     }
 
     #[test]

@@ -26,10 +26,12 @@ impl ActiveQueue {
         }
         let mut effort = Effort::default();
         for _ in 0..RECORDS_PER_ROUND_MAX {
-            if !self.is_too_long(cx) || !drops_head || effort.is_spent() {
+            let may_evict = self.is_too_long(cx) && drops_head && !effort.is_spent();
+            if !may_evict {
                 break;
-            } else if !self.backlog.drop_head(now) && !self.admit_next(cx, &mut effort, now).await?
-            {
+            }
+            let has_evicted = self.backlog.drop_head(now);
+            if !has_evicted && !self.admit_next(cx, &mut effort, now).await? {
                 break;
             }
             // More records may wait to be counted.

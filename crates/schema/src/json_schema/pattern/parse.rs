@@ -169,7 +169,8 @@ impl<'a> Parser<'a> {
 
     fn group(&mut self, depth: usize) -> Result<Expression> {
         use Assertion::{Lookaround as Positive, NegativeLookaround as Negative};
-        let lookaround: Option<(Direction, fn(u32) -> Assertion)> = match () {
+        type Opening = (Direction, fn(u32) -> Assertion);
+        let lookaround: Option<Opening> = match () {
             () if self.eat("?=") => Some((Direction::Ahead, Positive)),
             () if self.eat("?!") => Some((Direction::Ahead, Negative)),
             () if self.eat("?<=") => Some((Direction::Behind, Positive)),
