@@ -60,8 +60,8 @@ def test_each_of_many_topics_in_a_request_gets_its_own_result(rdkafka: Rdkafka) 
     admin, names = rdkafka.admin, [unique("many") for _ in range(70)]
     created = admin.create_topics([NewTopic(name, 1, 1) for name in ["not a name", *names]])
     with raises(KafkaError.TOPIC_EXCEPTION):
-        created.pop("not a name").result(TIMEOUT_S)
-    assert [future.result(TIMEOUT_S) for future in created.values()] == [None] * len(names)
+        created["not a name"].result(TIMEOUT_S)
+    assert [created[name].result(TIMEOUT_S) for name in names] == [None] * len(names)
     wait_until(lambda: set(names) <= set(rdkafka.topics()), "the topics to appear")
     for future in admin.delete_topics(names).values():
         future.result(TIMEOUT_S)

@@ -139,7 +139,7 @@ def test_the_configs_of_a_new_topic_need_describe_configs(
         topics = {it["name"]: it for it in admin.create_topics([hidden, shown])["topics"]}
     assert topics[shown]["configs"]
     assert topics[shown]["num_partitions"] == 1
-    assert not topics[hidden]["configs"]
+    assert not topics[hidden].get("configs")
     assert topics[hidden]["num_partitions"] == -1
     assert topics[hidden]["topic_config_error_code"] == KafkaError.TOPIC_AUTHORIZATION_FAILED
 
