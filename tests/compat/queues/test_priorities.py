@@ -30,7 +30,7 @@ def test_every_protocol_sets_and_follows_priorities(operator, rdkafka, channel, 
     assert operator.take(name, 1) == ["above"]
     message = get(channel, name, auto_ack=True)
     assert (message.body, message.properties.priority) == (b"5", 5)
-    assert bodies(Queue(sqs, name).receive()) == ["3", "not a number"]
+    assert bodies(Queue(sqs, name).receive(2)) == ["3", "not a number"]
 
 
 def test_bad_input_is_refused_with_its_cause(operator, name):

@@ -153,7 +153,10 @@ impl ActiveQueue {
             let priority = u8::try_from(priority).map_err(|err| invalid(err.to_string()))?;
             lanes.push((priority, locate(next_offset).await?, records_max));
         }
-        self.backlog.restart(Boundary::new(cursor, []), cx.replay(view.progress.high_watermark));
+        // The queue skips all records before its boundary, so the lanes must begin after it.
+        let start = lanes.iter().map(|(_, next, _)| *next).fold(cursor, Offset::min);
+        self.backlog.restart(Boundary::new(start, []), cx.replay(view.progress.high_watermark));
+        self.backlog.skip_to(cursor);
         for (info, saved) in unfinished {
             self.backlog.restore(&info, saved.deliveries, saved.failures, now);
         }
