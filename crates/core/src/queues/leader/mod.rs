@@ -49,12 +49,15 @@ use tokio::time::timeout;
 pub(crate) use self::progress::{ProgressBoard, QueueStatus};
 use super::{Queue, QueueId, deleted, interrupted};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster};
-use crate::partition::led_partition;
+use crate::partition::{led_partition, wait_until_readable};
 use crate::{Core, Error, invalid};
 
 /// How often the broker restarts the dispatchers that have ended, if no call or metadata change
 /// does that first.
 const SUPERVISION_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a count waits for the leader's own disk. After that, it leaves out the newest records.
+const COUNT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 type Reply = oneshot::Sender<Result<DispatchResponse, Error>>;
 
@@ -80,12 +83,20 @@ pub(crate) async fn execute(
     request: DispatchRequest,
 ) -> Result<DispatchResponse, Error> {
     let (cluster, queue) = (core.cluster()?, QueueId::new(request.queue));
-    let group =
-        RaftGroupId::new(find(core, &cluster, queue).await?.topic, PartitionId(request.partition));
+    let definition = find(core, &cluster, queue).await?;
+    let group = RaftGroupId::new(definition.topic, PartitionId(request.partition));
     let cx = Context::of(core, &cluster, group)?;
     let operation = request.operation.ok_or_else(|| invalid("unknown queue operation"))?;
     if let Operation::AppendUnique(append) = operation {
         return dedup::append(cx, queue, append.records).await;
+    }
+    let is_count = matches!(&operation, Operation::Inspect(inspect) if inspect.attach == 0);
+    let settings = &definition.settings;
+    if is_count && (settings.length_max.is_some() || settings.has_lanes()) {
+        // The followers can commit a record before the leader's disk has it. A length limit must
+        // count that record, because its sender may have been confirmed.
+        let end = cx.partition.watermarks().progress.high_watermark;
+        drop(timeout(COUNT_WAIT_MAX, wait_until_readable(&cx.partition, end)).await);
     }
     let (reply, response) = oneshot::channel();
     cx.dispatcher().send(Job { queue, operation, reply }).await.map_err(|_| interrupted())?;
