@@ -1,7 +1,7 @@
 //! Credentials, which any client can send before it is authenticated, and the keys of an OIDC
 //! provider.
 
-use tidelog_auth::jwt::{Jwt, KeySet};
+use tidelog_auth::jwt::{Jwt, KeySet, discovery};
 use tidelog_auth::token::ApiToken;
 use tidelog_auth::{Credentials, scram};
 use tidelog_types::Timestamp;
@@ -13,6 +13,8 @@ use crate::engine::Target;
 const KEYS: &str = r#"{"keys":[{"kty":"RSA","kid":"r","n":"AAEC","e":"AQAB"},
     {"kty":"EC","crv":"P-256","use":"sig","alg":"ES256","x":"AQ","y":"Ag"}]}"#;
 
+const DISCOVERY: &str = r#"{"issuer":"i","jwks_uri":"https://h/keys"}"#;
+
 /// A JWT with the header `{"alg":"ES256"}`.
 const JWT: &str = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJpIn0.AQID";
 
@@ -22,7 +24,7 @@ pub(super) const CREDENTIALS: Target = Target {
         let token = ApiToken::generate(|| 7);
         let last = format!("c=biws,r=abc{:032x},p=AQID", 7);
         let messages = ["Basic YTpi", "\0a\0b", "n,,\x01auth=Bearer t\x01\x01", "n,a=a,n=a,r=abc"];
-        let all = messages.into_iter().chain([&last, token.expose_secret(), JWT, KEYS]);
+        let all = messages.into_iter().chain([&last, token.expose_secret(), JWT, KEYS, DISCOVERY]);
         all.map(Vec::from).collect()
     },
     run: |input| {
@@ -34,6 +36,9 @@ pub(super) const CREDENTIALS: Target = Target {
                 Jwt::parse(token)?.verify(&KeySet::parse(keys)?, "i", "a", Timestamp(0))?;
             panic!("a token without a valid signature was accepted: {claims:?}")
         };
+        if let Ok(address) = discovery::keys_address(input, "i") {
+            assert!(!address.starts_with("http:"), "the keys would be downloaded without TLS");
+        }
         let results = [
             Credentials::from_header(input).map(drop),
             Credentials::from_plain(input).map(drop),

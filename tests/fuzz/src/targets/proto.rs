@@ -94,7 +94,7 @@ messages! {
     AbortTransactionResponse, ListOpenTransactionsRequest, ListOpenTransactionsResponse,
     OpenTransaction, AbortOrphanedTransactionRequest, AbortOrphanedTransactionResponse,
     TransactionParticipant, EnlistRequest, EnlistResponse, WriteMarkersRequest, WriteMarkersResponse,
-    QueueDrops, SetAsideRecord, QueueCheckpoint, UnfinishedRecord, ExportQueueRequest,
+    QueueDrops, SetAsideRecord, QueueCheckpoint, QueueLane, UnfinishedRecord, ExportQueueRequest,
     ExportQueueResponse, ImportQueueRequest, ImportQueueResponse,
     QueueName, QueueSettings, QueueSummary, CreateQueueRequest, CreateQueueResponse,
     ListQueuesRequest, ListQueuesResponse, DescribeQueueRequest, DescribeQueueResponse,
