@@ -74,6 +74,9 @@
 //!   down, and consumers get smaller responses.
 //! - All I/O, time and randomness come from the [`Environment`], so a simulation is repeatable.
 
+// Proving that a future is `Send` walks through openraft's types, which exceeds the default of 128.
+#![recursion_limit = "256"]
+
 pub mod activity;
 pub mod admin;
 mod audit_writer;

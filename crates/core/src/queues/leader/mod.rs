@@ -93,14 +93,18 @@ pub(crate) async fn execute(
     let is_count = matches!(&operation, Operation::Inspect(inspect) if inspect.attach == 0);
     let settings = &definition.settings;
     if is_count && (settings.length_max.is_some() || settings.has_lanes()) {
-        // The followers can commit a record before the leader's disk has it. A length limit must
-        // count that record, because its sender may have been confirmed.
-        let end = cx.partition.watermarks().progress.high_watermark;
-        drop(timeout(COUNT_WAIT_MAX, wait_until_readable(&cx.partition, end)).await);
+        wait_for_own_disk(&cx.partition).await;
     }
     let (reply, response) = oneshot::channel();
     cx.dispatcher().send(Job { queue, operation, reply }).await.map_err(|_| interrupted())?;
     response.await.map_err(|_| interrupted())?
+}
+
+/// Waits until the leader can read the committed records. The followers can commit a record first,
+/// and a length limit must count it, because its sender may have been confirmed.
+async fn wait_for_own_disk(partition: &Partition) {
+    let end = partition.watermarks().progress.high_watermark;
+    drop(timeout(COUNT_WAIT_MAX, wait_until_readable(partition, end)).await);
 }
 
 /// Looks up a queue. If it is newer than this broker's metadata, waits for that to catch up.
