@@ -74,7 +74,7 @@ def test_one_connection_cannot_hold_the_whole_receive_budget(channel):
     queue, connection = declare(channel), channel.connection
     for other in [connection.channel() for _ in range(10)]:
         begin_message(other, queue, 32)
-    with pytest.raises(pika.exceptions.ConnectionClosedByBroker, match="unfinished messages"):
+    with pytest.raises(pika.exceptions.ConnectionClosedByBroker, match="messages exceed half"):
         connection.sleep(TIMEOUT_S / 2)
 
 
