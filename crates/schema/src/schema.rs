@@ -30,7 +30,7 @@ pub struct Schema {
     text: String,
     normalized: String,
     model: Model,
-    /// Why the schema may not be registered anew.
+    /// Why the schema may not be registered as a new version.
     flaw: Option<InvalidSchema>,
 }
 

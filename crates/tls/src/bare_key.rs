@@ -89,6 +89,30 @@ mod tests {
     }
 
     #[test]
+    fn a_truncated_or_altered_key_is_refused_or_completed_without_a_panic() {
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
+        let (key, info) = (sec1(&pair.serialized_der()[SCALAR]), pair.subject_public_key_info());
+        let parse = |bytes: &[u8]| BareKey::parse(&PrivateKeyDer::Sec1(bytes.to_vec().into()));
+        let bare = parse(key.secret_der()).unwrap();
+        let complete = |key: &[u8], info: &[u8]| parse(key).and_then(|key| key.complete(info));
+        for length in 0..info.len() {
+            assert!(bare.complete(&info[..length]).is_none());
+        }
+        for length in 0..key.secret_der().len() {
+            assert!(parse(&key.secret_der()[..length]).is_none());
+        }
+        let alterations = |bytes: &[u8]| -> Vec<Vec<u8>> {
+            let alter = |at, byte| [&bytes[..at], &[byte], &bytes[at + 1..]].concat();
+            (0..bytes.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| alter(at, byte))).collect()
+        };
+        let keys = alterations(key.secret_der()).into_iter().map(|key| complete(&key, &info));
+        let infos = alterations(&info).into_iter().map(|info| bare.complete(&info));
+        for completed in keys.chain(infos).flatten() {
+            assert_eq!(der::sequence(completed.secret_der()).unwrap().len(), 3);
+        }
+    }
+
+    #[test]
     fn the_scalar_gets_the_length_of_the_curve() {
         let scalar = |bytes: &[u8]| BareKey::parse(&sec1(bytes)).map(|key| key.scalar);
         assert_eq!(scalar(&[7; 31]).unwrap(), [&[0][..], &[7; 31]].concat());

@@ -85,7 +85,7 @@ impl BrokerTls {
         self.0.current().chain.leaf().clone()
     }
 
-    /// That certificate with its CAs, from its own file and from the file of the brokers' CAs.
+    /// The broker's certificate with its CAs, from the certificate file and the brokers' CA file.
     #[must_use]
     pub fn chain(&self) -> Chain {
         self.0.current().chain.clone()

@@ -67,7 +67,7 @@ impl ServerTls {
         self.0.current().0.leaf().clone()
     }
 
-    /// That certificate with its CAs, from its own file and from the file of the clients' CAs.
+    /// The listener's certificate with its CAs, from the certificate file and the clients' CA file.
     #[must_use]
     pub fn chain(&self) -> Chain {
         self.0.current().0.clone()

@@ -5967,7 +5967,7 @@ pub mod group_service_client {
         /// * FENCED_INSTANCE_ID: another member joined with the same instance id. Stop; do not join again.
         /// * INVALID_TOPIC_EXCEPTION, INVALID_REGULAR_EXPRESSION, INVALID_SESSION_TIMEOUT: the subscription is
         ///  invalid.
-        /// * GROUP_MAX_SIZE_REACHED: the group already has 1,000 members.
+        /// * GROUP_MAX_SIZE_REACHED: the group has 1,000 members, or its coordinator has 10,000 groups.
         /// * INCONSISTENT_GROUP_PROTOCOL: the group has members that use Kafka's classic protocol.
         pub async fn heartbeat(
             &mut self,
@@ -6319,7 +6319,7 @@ pub mod group_service_server {
         /// * FENCED_INSTANCE_ID: another member joined with the same instance id. Stop; do not join again.
         /// * INVALID_TOPIC_EXCEPTION, INVALID_REGULAR_EXPRESSION, INVALID_SESSION_TIMEOUT: the subscription is
         ///  invalid.
-        /// * GROUP_MAX_SIZE_REACHED: the group already has 1,000 members.
+        /// * GROUP_MAX_SIZE_REACHED: the group has 1,000 members, or its coordinator has 10,000 groups.
         /// * INCONSISTENT_GROUP_PROTOCOL: the group has members that use Kafka's classic protocol.
         async fn heartbeat(
             &self,

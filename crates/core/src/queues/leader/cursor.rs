@@ -7,13 +7,20 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::active::{ActiveQueue, Head};
+use super::budget::{BYTES_PER_ROUND_MAX, Budget, RECORDS_PER_ROUND_MAX};
 use super::records::Next;
 use super::stored::Stored;
 use crate::Error;
 
-/// The most records and bytes that one round admits or drops, so that settlements don't wait long.
-pub(super) const RECORDS_PER_ROUND_MAX: usize = 4_096;
-pub(super) const BYTES_PER_ROUND_MAX: usize = 4 << 20;
+/// What the leader found at a queue's cursor.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Peeked {
+    Record(Head),
+    /// The cursor has moved past a gap or past records of other queues. The next round reads on.
+    Skipped,
+    /// The cursor is at the end of the readable records.
+    End,
+}
 
 impl ActiveQueue {
     /// Reads the records that may have expired under another TTL or leader, and fires their timers.
@@ -60,11 +67,13 @@ impl ActiveQueue {
             return self.read_lanes(cx, now).await;
         }
         let (wanted, bytes_wanted) = self.demand();
+        let mut budget = Budget::new();
         let mut bytes = 0;
-        for _ in 0..RECORDS_PER_ROUND_MAX {
-            let Some(head) = self.peek(cx).await?.filter(|_| self.has_room()) else {
+        while !budget.is_spent() {
+            let Peeked::Record(head) = self.peek(cx).await? else { return Ok(()) };
+            if !self.has_room() {
                 return Ok(());
-            };
+            }
             let leasable = self.backlog.leasable().len();
             let is_wanted = leasable < wanted && (leasable == 0 || bytes < bytes_wanted);
             let has_timer = head.info.due.is_some_and(|due| due > now)
@@ -73,11 +82,9 @@ impl ActiveQueue {
                 return Ok(());
             }
             bytes += head.bytes;
+            budget.spend(head.bytes);
             self.admit(head, now);
             self.backlog.fire_timers(now);
-            if bytes >= BYTES_PER_ROUND_MAX {
-                break;
-            }
         }
         self.resume_at = Some(Instant::now());
         Ok(())
@@ -93,12 +100,12 @@ impl ActiveQueue {
     }
 
     /// Returns the record at the cursor, after moving the cursor past any gap.
-    pub(super) async fn peek(&mut self, cx: &Context) -> Result<Option<Head>, Error> {
+    pub(super) async fn peek(&mut self, cx: &Context) -> Result<Peeked, Error> {
         for _ in 0..RECORDS_PER_ROUND_MAX {
             let cursor = self.backlog.table().cursor;
             self.head.take_if(|head| head.info.offset < cursor);
-            if self.head.is_some() {
-                return Ok(self.head);
+            if let Some(head) = self.head {
+                return Ok(Peeked::Record(head));
             }
             match self.records.next(cx, cursor).await? {
                 Next::Record(record) if self.includes(&record) => {
@@ -112,11 +119,11 @@ impl ActiveQueue {
                     self.skip_gap(cx, end);
                     break;
                 }
-                Next::End => return Ok(None),
+                Next::End => return Ok(Peeked::End),
             }
         }
         self.resume_at = Some(Instant::now());
-        Ok(None)
+        Ok(Peeked::Skipped)
     }
 
     /// Moves the cursor to `end`, and counts the records on the way that compaction has removed.

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::active::ActiveQueue;
-use super::cursor::{BYTES_PER_ROUND_MAX, RECORDS_PER_ROUND_MAX};
+use super::budget::Budget;
+use super::cursor::Peeked;
 use super::leasing::Waiter;
 use super::records::{Next, not_on_disk};
 use crate::Error;
@@ -16,25 +17,6 @@ use crate::Error;
 /// How long workers wait while the leader sorts new records, one of which could be urgent. After that
 /// they get the best record so far, so that fast producers cannot starve them.
 const SORTING_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// What one round has read for the lanes.
-#[derive(Debug, Default)]
-pub(super) struct Effort {
-    records: usize,
-    bytes: usize,
-    admitted_bytes: usize,
-}
-
-impl Effort {
-    pub(super) const fn is_spent(&self) -> bool {
-        self.records >= RECORDS_PER_ROUND_MAX || self.bytes >= BYTES_PER_ROUND_MAX
-    }
-
-    const fn add(&mut self, bytes: usize) {
-        self.records += 1;
-        self.bytes += bytes;
-    }
-}
 
 impl ActiveQueue {
     /// Moves the cursor to the end of the log, and admits as many records as the workers want.
@@ -75,40 +57,47 @@ impl ActiveQueue {
         self.has_room() && self.backlog.table().lanes.keys().any(is_idle)
     }
 
-    /// Reads the record at a lane's position, and admits it if it belongs to the lane.
+    /// Reads the record at a lane's position, and admits it if it belongs to the lane. Returns the
+    /// bytes that it admitted.
     pub(super) async fn advance_lane(
         &mut self,
         cx: &Context,
         priority: u8,
-        effort: &mut Effort,
+        budget: &mut Budget,
         now: Timestamp,
-    ) -> Result<(), Error> {
-        let Some(&lane) = self.backlog.table().lanes.get(&priority) else { return Ok(()) };
+    ) -> Result<usize, Error> {
+        let Some(&lane) = self.backlog.table().lanes.get(&priority) else { return Ok(0) };
+        let mut admitted_bytes = 0;
         let end = match self.records.next(cx, lane.next).await? {
             Next::Record(record) => {
-                effort.add(record.bytes());
+                budget.spend(record.bytes());
                 let info = self.enqueued(cx, &record);
                 if self.backlog.priority_of(&info) == priority && self.is_in_lane(&record) {
-                    effort.admitted_bytes += record.bytes();
+                    admitted_bytes = record.bytes();
                     self.backlog.admit_from_lane(&info, now);
                 }
                 info.offset.next()
             }
             Next::GapUntil(end) => {
-                effort.add(0);
+                budget.spend(0);
                 end
             }
             Next::End => return Err(not_on_disk(lane.next)),
         };
         let is_compacted = cx.partition.watermarks().progress.compaction.to > Offset::ZERO;
         self.backlog.skip_lane_to(priority, end, is_compacted);
-        Ok(())
+        Ok(admitted_bytes)
     }
 
     /// Returns whether the cursor is as far as it can go.
     async fn sort_new_records(&mut self, cx: &Context, now: Timestamp) -> Result<bool, Error> {
-        let mut effort = Effort::default();
-        while let Some(head) = self.peek(cx).await? {
+        let mut budget = Budget::new();
+        while !budget.is_spent() {
+            let head = match self.peek(cx).await? {
+                Peeked::Record(head) => head,
+                Peeked::Skipped => return Ok(false),
+                Peeked::End => return Ok(true),
+            };
             if head.info.due.is_none() {
                 self.tally.remove(head.info.offset);
                 self.backlog.defer(&head.info);
@@ -117,30 +106,28 @@ impl ActiveQueue {
             } else {
                 return Ok(true);
             }
-            effort.add(head.bytes);
-            if effort.is_spent() {
-                self.resume_at = Some(Instant::now());
-                break;
-            }
+            budget.spend(head.bytes);
         }
-        Ok(self.resume_at.is_none())
+        self.resume_at = Some(Instant::now());
+        Ok(false)
     }
 
     async fn admit_from_lanes(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
         let (wanted, bytes_wanted) = self.demand();
-        let mut effort = Effort::default();
+        let mut budget = Budget::new();
+        let mut admitted_bytes = 0;
         let priorities = Vec::from_iter(self.backlog.table().lanes.keys().rev().copied());
         for priority in priorities {
             while self.has_room() && self.backlog.table().lanes.contains_key(&priority) {
                 let is_wanted = self.backlog.available_with(priority..=u8::MAX) < wanted
-                    && effort.admitted_bytes < bytes_wanted;
+                    && admitted_bytes < bytes_wanted;
                 if !is_wanted && self.backlog.available_with(priority..=priority) > 0 {
                     break;
-                } else if effort.is_spent() {
+                } else if budget.is_spent() {
                     self.resume_at = Some(Instant::now());
                     return Ok(());
                 }
-                self.advance_lane(cx, priority, &mut effort, now).await?;
+                admitted_bytes += self.advance_lane(cx, priority, &mut budget, now).await?;
                 self.backlog.fire_timers(now);
             }
         }

@@ -5,8 +5,8 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::active::ActiveQueue;
-use super::cursor::RECORDS_PER_ROUND_MAX;
-use super::lanes::Effort;
+use super::budget::{Budget, RECORDS_PER_ROUND_MAX};
+use super::cursor::Peeked;
 use super::tally::Tally;
 use crate::Error;
 use crate::queues::Overflow;
@@ -24,14 +24,14 @@ impl ActiveQueue {
         {
             self.resume_at = Some(Instant::now());
         }
-        let mut effort = Effort::default();
+        let mut budget = Budget::new();
         for _ in 0..RECORDS_PER_ROUND_MAX {
-            let may_evict = self.is_too_long(cx) && drops_head && !effort.is_spent();
+            let may_evict = self.is_too_long(cx) && drops_head && !budget.is_spent();
             if !may_evict {
                 break;
             }
             let has_evicted = self.backlog.drop_head(now);
-            if !has_evicted && !self.admit_next(cx, &mut effort, now).await? {
+            if !has_evicted && !self.admit_next(cx, &mut budget, now).await? {
                 break;
             }
             // More records may wait to be counted.
@@ -57,15 +57,15 @@ impl ActiveQueue {
     async fn admit_next(
         &mut self,
         cx: &Context,
-        effort: &mut Effort,
+        budget: &mut Budget,
         now: Timestamp,
     ) -> Result<bool, Error> {
         if !self.has_room() {
             return Ok(false);
         } else if let Some(lowest) = self.backlog.table().lanes.keys().next().copied() {
-            return self.advance_lane(cx, lowest, effort, now).await.map(|()| true);
+            return self.advance_lane(cx, lowest, budget, now).await.map(|_| true);
         }
-        let Some(head) = self.peek(cx).await? else { return Ok(false) };
+        let Peeked::Record(head) = self.peek(cx).await? else { return Ok(false) };
         self.admit(head, now);
         Ok(true)
     }

@@ -7,6 +7,7 @@
 //! | `cursor` | reads ahead, and applies TTLs |
 //! | `lanes` | does that for a queue with priorities or a byte limit |
 //! | `length` | applies the length limits |
+//! | `budget` | bounds what those three read in one round |
 //! | `leasing` | hands records to the waiting workers |
 //! | `records` | reads the log, and keeps recent records |
 //! | `stored` | decodes a record, and its headers for queues |
@@ -21,6 +22,7 @@
 
 mod active;
 mod boundary;
+mod budget;
 mod consumers;
 mod cursor;
 mod dead_letters;

@@ -12,11 +12,11 @@ use tidelog_types::{Offset, Timestamp};
 
 use super::Context;
 use super::active::ActiveQueue;
+use super::budget::Budget;
 use super::records::Next;
 use crate::Error;
 
-/// The most records and bytes that one round counts.
-const RECORDS_PER_ROUND_MAX: usize = 4_096;
+/// The most bytes that one round counts.
 const BYTES_PER_ROUND_MAX: usize = 1 << 20;
 
 /// The records in a range of offsets that the queue has not admitted yet.
@@ -83,22 +83,23 @@ impl ActiveQueue {
         now: Timestamp,
     ) -> Result<bool, Error> {
         self.update_tally(cx, now);
-        let mut bytes = 0;
-        for _ in 0..RECORDS_PER_ROUND_MAX {
+        let mut budget = Budget::with_bytes(BYTES_PER_ROUND_MAX);
+        while !budget.is_spent() {
             if self.tally.delayed.len() >= ENTRIES_PER_QUEUE_MAX {
                 return Ok(true);
-            } else if bytes >= BYTES_PER_ROUND_MAX {
-                break;
             }
             self.tally.range.end = match self.records.next(cx, self.tally.range.end).await? {
                 Next::Record(record) => {
                     if self.includes(&record) {
                         self.tally.add(&record.info, now);
                     }
-                    bytes += record.bytes();
+                    budget.spend(record.bytes());
                     record.info.offset.next()
                 }
-                Next::GapUntil(end) => end,
+                Next::GapUntil(end) => {
+                    budget.spend(0);
+                    end
+                }
                 Next::End => return Ok(true),
             };
         }

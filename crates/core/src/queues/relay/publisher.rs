@@ -190,14 +190,14 @@ impl Publisher {
         let (mut accepted, mut refused) = (Vec::new(), 0);
         for outgoing in waiting {
             let bytes = outgoing.record.value.as_ref().map_or(0, Bytes::len) as u64;
-            let mut needs = match is_delayed(&outgoing) {
-                true => vec![(
+            let needs: &mut [_] = match is_delayed(&outgoing) {
+                true => &mut [(
                     &mut progress.delayed,
                     1,
                     Some(limits::DELAYED_RECORDS_MAX),
                     "delayed records",
                 )],
-                false => vec![
+                false => &mut [
                     (&mut progress.ready, 1, length_max, "ready records"),
                     (&mut ready_bytes, bytes, bytes_max, "bytes of ready records"),
                 ],

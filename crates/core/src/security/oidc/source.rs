@@ -51,7 +51,7 @@ impl<'a> Source<'a> {
         json.and_then(|json| parse(&json)).map_err(|err| format!("its jwks_uri {address}: {err}"))
     }
 
-    /// Reads the token anew each time, because the kubelet replaces it.
+    /// Reads the token for every request, because the kubelet replaces it.
     async fn authorization(&self, core: &Core) -> Result<Option<HeaderValue>, String> {
         let Some(path) = &self.config.jwks_token_file else { return Ok(None) };
         let unusable = |problem: &str| format!("token file {}: {problem}", path.display());

@@ -191,7 +191,7 @@ impl Node {
         let mended = self.scrub_and_repair(log, &voters.iter().copied().collect()).await;
         if matches!(&mended, Err(RepairError::GivenUp(_))) {
             // The other replicas have deleted the start of a corrupt segment, so it cannot be
-            // repaired. Discard the local log, so that the next attempt copies all of it anew.
+            // repaired. Discard the local log, so that the next attempt copies all of it again.
             self.discard(log).await?;
         }
         mended?;

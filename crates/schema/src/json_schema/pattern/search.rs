@@ -107,7 +107,7 @@ impl Search<'_> {
 /// The instructions that have run at the current position.
 struct Visited {
     bits: Vec<u64>,
-    /// The same as a list, so that clearing takes no longer than filling did.
+    /// The indexes of the set bits, so that clearing them takes no longer than setting them did.
     indexes: Vec<u32>,
 }
 
