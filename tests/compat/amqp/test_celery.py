@@ -6,8 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from harness.amqp import Pika
-from harness.clusters import Tidelog
+from harness.amqp import Pika, WithTimeout
 from harness.processes import TIMEOUT_S, Process, run
 from harness.rdkafka import unique
 
@@ -35,15 +34,6 @@ def test_a_worker_runs_tasks_from_another_broker(
         assert "Traceback" not in worker.stderr()
     pong = [{f"{queue_type}@test": {"ok": "pong"}}]
     assert output.splitlines() == ["sums 380", "chain 7", "retries 2", f"ping {pong}"]
-
-
-class WithTimeout(Tidelog):
-    def __init__(self, folder: Path, binary: Path, timeout: str) -> None:
-        super().__init__(folder, binary, ["amqp"])
-        self.timeout = timeout
-
-    def _settings(self, broker: int) -> str:
-        return super()._settings(broker) + f'listener.amqp.consumer_timeout = "{self.timeout}"\n'
 
 
 @pytest.mark.tidelog_only

@@ -95,6 +95,7 @@ MISTAKES: dict[str, tuple[int, Call]] = {
 # The reply code, the words that name the feature, and a use of it.
 REFUSED: list[tuple[int, str, Call]] = [
     (406, "257 routing keys", lambda c, q: send(c, q, b"", headers={"BCC": ["key"] * 257})),
+    (406, "1025 words", lambda c, q: send(c, q, b"", headers={"CC": ["." * 204] * 5})),
     (406, "255 bytes", lambda c, q: send(c, q, b"", headers={"CC": ["k" * 256]})),
     (406, "x-delayed-message", lambda c, _: declare_exchange(c, "x-delayed-message")),
     (406, "x-priority", lambda c, q: Inbox(c, q, arguments={"x-priority": 5})),

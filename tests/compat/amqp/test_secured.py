@@ -237,6 +237,42 @@ def test_a_commit_writes_nothing_if_a_permission_was_revoked(
     assert [ready(channel, queue) for queue in queues] == [0, 0]
 
 
+def test_a_commit_needs_the_permission_on_its_exchange(
+    cluster: SecuredTidelog, clients: Pika, channel: Channel, queue: str
+) -> None:
+    channel.queue_bind(queue, "amq.direct", queue)
+    login = cluster.new_login("PLAIN token")
+    revoked = grant(cluster, login, queue, ["write topic exchange.amq.direct"])
+    tx = log_in(clients, login).connection.channel()
+    tx.tx_select()
+    tx.basic_publish("amq.direct", queue, b"held")
+    tx.basic_qos()
+    cluster.security("DeleteAcls", filters=revoked)
+    with closes(tx, 403, "exchange.amq.direct"):
+        tx.tx_commit()
+    assert ready(channel, queue) == 0
+
+
+def test_one_user_cannot_take_all_memory_for_transactions(
+    cluster: SecuredTidelog, clients: Pika, channel: Channel, queue: str
+) -> None:
+    def hold(login: Login, mebibytes: int) -> Channel:
+        tx = log_in(clients, login).connection.channel()
+        tx.tx_select()
+        send(tx, queue, *[bytes(1 << 20)] * mebibytes)
+        tx.basic_qos()
+        return tx
+
+    greedy, other = logins = [cluster.new_login("PLAIN token") for _ in range(2)]
+    for login in logins:
+        grant(cluster, login, queue, ["write topic N"])
+    _, second = hold(greedy, 31), hold(greedy, 0)
+    with closes(second, 506, "the user's uncommitted messages"):
+        send(second, queue, bytes(2 << 20))
+    hold(other, 3).tx_commit()
+    assert ready(channel, queue) == 3
+
+
 def test_an_updated_token_replaces_the_old_one_for_running_consumers(
     cluster: SecuredTidelog, clients: Pika, channel: Channel, queue: str
 ) -> None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import pika
@@ -24,6 +25,17 @@ class Message(NamedTuple):
     @property
     def tag(self) -> int:
         return self.method.delivery_tag
+
+
+class WithTimeout(Tidelog):
+    """A cluster with its own `listener.amqp.consumer_timeout`."""
+
+    def __init__(self, folder: Path, binary: Path, timeout: str) -> None:
+        super().__init__(folder, binary, ["amqp"])
+        self.timeout = timeout
+
+    def _settings(self, broker: int) -> str:
+        return super()._settings(broker) + f'listener.amqp.consumer_timeout = "{self.timeout}"\n'
 
 
 class Pika:

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt, join_all};
 use futures_util::stream::StreamExt;
 use tidelog_amqp::{Frame, Method, Payload, ReplyCode};
 use tidelog_core::queues::ConsumerEvent;
-use tidelog_core::{Authenticator, Budget, Core, Endpoint, Error, limits};
+use tidelog_core::{Authenticator, Core, Endpoint, Error, limits};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::debug;
@@ -16,6 +16,7 @@ use tracing::debug;
 use super::channel::{Channel, Context, Published, channel_of_consumer};
 use super::fault::{Ended, Fault};
 use super::handshake::{self, Opened};
+use super::transaction_memory::TransactionMemory;
 use super::transport::{Frames, Outbox};
 use crate::listener::{Accepted, Acceptor};
 
@@ -50,19 +51,19 @@ struct Connection<'a> {
 
 /// Serves the connections of the AMQP listener.
 pub(crate) async fn serve(core: Arc<Core>, acceptor: Acceptor) {
-    let budget = Budget::new(core.config().limits.receive_bytes.0 as usize);
-    let serve = move |core, accepted| serve_connection(core, Arc::clone(&budget), accepted);
+    let memory = Arc::new(TransactionMemory::new(&core));
+    let serve = move |core, accepted| serve_connection(core, Arc::clone(&memory), accepted);
     acceptor.serve_each(core, serve).await;
 }
 
 /// Serves a connection until the client or the broker ends it.
-async fn serve_connection(core: Arc<Core>, transaction_budget: Arc<Budget>, accepted: Accepted) {
+async fn serve_connection(core: Arc<Core>, memory: Arc<TransactionMemory>, accepted: Accepted) {
     let authenticator = Authenticator::new(Arc::clone(&core), Endpoint::Amqp, accepted.transport());
     let Accepted { io, peer, permit: _permit, .. } = accepted;
     let ((reading, writing), outbox) = (tokio::io::split(io), Arc::new(Outbox::default()));
     let mut frames = Frames::new(reading);
     let serve = async {
-        let ended = run(&core, &authenticator, transaction_budget, &mut frames, &outbox).await;
+        let ended = run(&core, &authenticator, &memory, &mut frames, &outbox).await;
         let (peer, reason) = (peer.map(tracing::field::display), ended.reason());
         debug!(peer, reason, "closing an AMQP connection");
         say_goodbye(&core, ended, &mut frames, &outbox).await;
@@ -85,7 +86,7 @@ async fn serve_connection(core: Arc<Core>, transaction_budget: Arc<Budget>, acce
 async fn run(
     core: &Arc<Core>,
     authenticator: &Authenticator,
-    transaction_budget: Arc<Budget>,
+    memory: &TransactionMemory,
     frames: &mut Frames,
     outbox: &Arc<Outbox>,
 ) -> Ended {
@@ -94,7 +95,7 @@ async fn run(
         handshake::open(core, authenticator, frames, outbox),
     );
     let mut connection = match opened.await {
-        Ok(Ok(opened)) => Connection::new(core, authenticator, opened, outbox, transaction_budget),
+        Ok(Ok(opened)) => Connection::new(core, authenticator, opened, outbox, memory),
         Ok(Err(ended)) => return ended,
         Err(_) => return Ended::Broken("the handshake timed out".to_owned()),
     };
@@ -147,10 +148,10 @@ impl<'a> Connection<'a> {
         authenticator: &'a Authenticator,
         opened: Opened,
         outbox: &Arc<Outbox>,
-        transaction_budget: Arc<Budget>,
+        memory: &TransactionMemory,
     ) -> Self {
         let (sender, events) = mpsc::channel(1);
-        let cx = Context::new(core, &opened, outbox, transaction_budget, sender);
+        let cx = Context::new(core, &opened, outbox, memory, sender);
         Self {
             cx,
             authenticator,

@@ -1,7 +1,7 @@
 //! Reads the routing keys that a publisher adds with RabbitMQ's headers `CC` and `BCC`.
 
 use tidelog_amqp::{Properties, Value};
-use tidelog_core::limits::EXTRA_KEYS_MAX;
+use tidelog_core::limits::{EXTRA_KEY_WORDS_MAX, EXTRA_KEYS_MAX};
 use tidelog_core::queues;
 use tidelog_proto::v1::{Record, RecordHeader};
 
@@ -28,6 +28,14 @@ impl ExtraKeys {
         if count > EXTRA_KEYS_MAX {
             return Err(Fault::precondition(format!(
                 "CC and BCC have {count} routing keys, but at most {EXTRA_KEYS_MAX} are allowed"
+            )));
+        }
+        let keys = copies.iter().chain(blind.iter().flatten());
+        let words: usize = keys.map(|key| key.split('.').count()).sum();
+        if words > EXTRA_KEY_WORDS_MAX {
+            return Err(Fault::precondition(format!(
+                "the routing keys in CC and BCC have {words} words, but at most \
+                 {EXTRA_KEY_WORDS_MAX} are allowed"
             )));
         }
         properties.headers.iter_mut().for_each(|headers| headers.remove(BCC));

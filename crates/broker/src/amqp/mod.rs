@@ -25,6 +25,7 @@ mod fault;
 mod handshake;
 mod header_frame;
 mod message;
+mod transaction_memory;
 mod transport;
 
 pub(crate) use connection::serve;

@@ -158,7 +158,7 @@ keys! {
     "listener.amqp.bind": Option<HostPort> = amqp.bind;
     "The address on which the broker serves [AMQP 0-9-1 clients](amqp.md). Without it, the AMQP listener is off."
     "listener.amqp.consumer_timeout": Option<Span> = amqp_consumer_timeout;
-    "How long an AMQP consumer may keep a message without acking it, like RabbitMQ's `consumer_timeout`. The default is `30m`, and `0ms` means no limit. A queue's `x-consumer-timeout` overrides it. Celery needs more than its longest countdown."
+    "How long an AMQP consumer may keep a message without acking it, like RabbitMQ's `consumer_timeout`. The default is `30m`, and `0ms` means no limit. A queue's `x-consumer-timeout` overrides it. Celery needs more than its longest countdown. It also limits how long a transaction may hold a message uncommitted."
     "listener.amqp.tls.mode": TlsMode = amqp.tls.mode;
     "Like `listener.client.tls.mode`, for the AMQP listener."
     "listener.amqp.tls.cert": Option<PathBuf> = amqp.tls.cert;

@@ -26,6 +26,7 @@ use self::routed::Address;
 use self::transaction::Transaction;
 use super::fault::Fault;
 use super::handshake::Opened;
+use super::transaction_memory::{TransactionBudgets, TransactionMemory};
 use super::transport::Outbox;
 
 /// The pseudo-queue of RabbitMQ's direct reply-to.
@@ -41,8 +42,7 @@ pub(super) struct Context {
     pub(super) published: Vec<Published>,
     /// The part of the broker's receive budget that this connection may hold.
     receive_share: Arc<Budget>,
-    /// The memory for the uncommitted messages of all connections.
-    transaction_budget: Arc<Budget>,
+    transaction_budgets: TransactionBudgets,
     /// Any name in the virtual host.
     scope: QualifiedName,
     events: mpsc::Sender<ConsumerEvent>,
@@ -70,7 +70,7 @@ impl Context {
         core: &Arc<Core>,
         opened: &Opened,
         outbox: &Arc<Outbox>,
-        transaction_budget: Arc<Budget>,
+        transaction_memory: &TransactionMemory,
         events: mpsc::Sender<ConsumerEvent>,
     ) -> Self {
         Self {
@@ -80,7 +80,7 @@ impl Context {
             publishes: FuturesUnordered::new(),
             published: Vec::new(),
             receive_share: Budget::new(core.config().limits.receive_bytes.0 as usize / 2),
-            transaction_budget,
+            transaction_budgets: transaction_memory.budgets_of(&opened.session.caller().principal),
             scope: QualifiedName::new(&opened.namespace, ""),
             events,
             frame_bytes_max: opened.frame_bytes_max,
@@ -136,10 +136,12 @@ impl Channel {
         handled.map_err(|fault| Fault { cause, ..fault })
     }
 
-    /// Fails if the client has taken too long to send a message, or to ack one. `waited` is the time
+    /// Fails if the client has taken too long to send, commit or ack a message. `waited` is the time
     /// since the last check for which the broker was ready to read.
     pub(super) fn check_timeouts(&mut self, waited: Duration) -> Result<(), Fault> {
-        self.publishing.check_timeout(waited).and_then(|()| self.consuming.check_timeout())
+        self.publishing.check_timeout(waited)?;
+        self.transaction.iter().try_for_each(Transaction::check_timeout)?;
+        self.consuming.check_timeout()
     }
 
     /// Cancels the consumers, drops the open transaction, and requeues the unacked messages.
@@ -230,7 +232,7 @@ impl Channel {
             }
             Method::AccessRequest { .. } => Ok(Some(Method::AccessRequestOk { ticket: 1 })),
             Method::TxSelect {} => self.select_transactions(),
-            Method::TxCommit {} => Box::pin(self.commit(cx)).await,
+            Method::TxCommit {} => self.commit(cx),
             Method::TxRollback {} => self.roll_back(),
             Method::ChannelOpen { .. } => {
                 Err(Fault::new(ReplyCode::ChannelError, "the channel is already open"))

@@ -209,9 +209,11 @@ impl Channel {
         let routed = self.route(cx, incoming.address, properties, body.freeze()).await?;
         if let Some(transaction) = &mut self.transaction {
             // This frees the receive budget, or an idle transaction could stall all producers.
-            return transaction.add_message(cx, routed, memory.of_connection);
+            drop(memory.of_broker);
+            return transaction.add_message(cx, routed, memory.of_connection).await;
         }
-        let sent = routed.send(cx, self.number).await?;
+        routed.return_if_unroutable(cx, self.number);
+        let sent = routed.send().await?;
         self.publishing.sequence = self.publishing.sequence.map(|last| last + 1);
         let (channel, sequence) = (self.number, self.publishing.sequence);
         self.publishing.unconfirmed.extend(sequence);
@@ -231,14 +233,27 @@ fn is_overflow(error: &Error) -> bool {
     error.error_code() == Ok(ErrorCode::QueueFull)
 }
 
+/// Enlarges a reservation, or fails with `exceeded`. The connection's own pending publishes and commits
+/// may hold the memory, so this waits for them first.
+pub(super) async fn grow_share(
+    cx: &mut Context,
+    reservation: &mut Reservation,
+    bytes: usize,
+    exceeded: &str,
+) -> Result<(), Fault> {
+    if reservation.grow(bytes) {
+        return Ok(());
+    }
+    cx.finish_publishes().await;
+    reservation
+        .grow(bytes)
+        .then_some(())
+        .ok_or_else(|| Fault::new(ReplyCode::ResourceError, exceeded))
+}
+
 /// Waits for memory. The broker does not read meanwhile, which slows the client down.
 async fn reserve(cx: &mut Context, memory: &mut Memory, bytes: usize) -> Result<(), Fault> {
-    if !memory.of_connection.grow(bytes) {
-        cx.finish_publishes().await;
-        if !memory.of_connection.grow(bytes) {
-            return Err(Fault::new(ReplyCode::ResourceError, SHARE_EXCEEDED));
-        }
-    }
+    grow_share(cx, &mut memory.of_connection, bytes, SHARE_EXCEEDED).await?;
     let mut waiting = None;
     while !memory.of_broker.grow(bytes) {
         let (backoff, deadline) = waiting

@@ -55,6 +55,8 @@ impl Channel {
         let extra_keys = ExtraKeys::take(&mut properties)?;
         if self.resolve_reply_to(&mut properties)? || extra_keys.blind.is_some() {
             encoded = properties.encode();
+            // The decoded values share the old buffer, whose `BCC` no budget would account for.
+            properties = Properties::decode(encoded.clone())?;
         }
         let mut record = to_record(&exchange, &routing_key, &properties, encoded, body)?;
         extra_keys.store_in(&mut record);
@@ -105,12 +107,8 @@ impl Routed {
         MESSAGE_OVERHEAD_BYTES + headers + returned + self.routes.memory_bytes()
     }
 
-    /// Queues the copies, or returns the message to its publisher. `None` means that it has no queue.
-    pub(super) async fn send(
-        self,
-        cx: &mut Context,
-        channel: u16,
-    ) -> Result<Option<BoxFuture<'static, Result<(), Error>>>, Fault> {
+    /// Counts a message that has no queue, and gives it back to its publisher if it is mandatory.
+    pub(super) fn return_if_unroutable(&self, cx: &Context, channel: u16) {
         if self.routes.is_empty() {
             cx.queues.count_unroutable();
         }
@@ -118,6 +116,10 @@ impl Routed {
             let body = self.record.value.as_deref().unwrap_or_default();
             cx.outbox.push_message(channel, method, properties, body);
         }
+    }
+
+    /// Queues the copies. `None` means that the message has no queue.
+    pub(super) async fn send(self) -> Result<Option<BoxFuture<'static, Result<(), Error>>>, Fault> {
         Ok(self.routes.send(&self.record).await?)
     }
 }

@@ -5,26 +5,33 @@
 //! such a commit can repeat a message, but never acks an input whose output is lost.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt, join_all};
-use tidelog_amqp::{Method, ReplyCode};
+use futures_util::future::{FutureExt, join_all};
+use tidelog_amqp::Method;
 use tidelog_core::queues::{Action, Held, SettleOutcome};
 use tidelog_core::{Error, Reservation};
 use tidelog_types::ErrorCode;
+use tokio::time::Instant;
 
-use super::publish::{Outcome, Published};
+use super::publish::{Outcome, Published, SHARE_EXCEEDED, grow_share};
 use super::routed::Routed;
-use super::{Channel, Context};
+use super::{ACK_TIMEOUT, Channel, Context};
 use crate::amqp::fault::Fault;
 
 const TX_COMMIT: (u16, u16) = (90, 20);
+
+const BROKER_EXCEEDED: &str = "the broker's uncommitted messages exceed limits.receive_bytes";
+const USER_EXCEEDED: &str = "the user's uncommitted messages exceed half of limits.receive_bytes";
 
 /// What a transactional channel has done since its last commit or rollback.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     messages: Vec<Routed>,
-    /// The messages' bytes in their connection's share, and in the broker's budget for transactions.
+    /// The messages' bytes in the budgets of their connection, their user and the broker.
     memory: Vec<Reservation>,
+    /// When the first message arrived, and how long the client may take to commit it.
+    timer: Option<(Instant, Duration)>,
     /// By delivery tag. The deliveries stay unacked meanwhile, so they keep their leases and credit.
     settlements: BTreeMap<u64, Action>,
     /// All deliveries below this tag are settled, so a `multiple` flag need not visit them again.
@@ -33,25 +40,39 @@ pub(super) struct Transaction {
 
 impl Transaction {
     /// Holds a message. `of_connection` has its bytes on the wire.
-    pub(super) fn add_message(
+    pub(super) async fn add_message(
         &mut self,
-        cx: &Context,
+        cx: &mut Context,
         message: Routed,
         mut of_connection: Reservation,
     ) -> Result<(), Fault> {
         message.check()?;
-        let exceeded = |text: &str| Err(Fault::new(ReplyCode::ResourceError, text));
-        let (content_bytes, overhead_bytes) = (message.content_bytes(), message.overhead_bytes());
-        if !of_connection.grow(overhead_bytes) {
-            return exceeded(super::publish::SHARE_EXCEEDED);
-        }
-        let mut of_broker = cx.transaction_budget.empty();
-        if !of_broker.grow(content_bytes + overhead_bytes) {
-            return exceeded("the broker's uncommitted messages exceed limits.receive_bytes");
-        }
+        let overhead_bytes = message.overhead_bytes();
+        let bytes = message.content_bytes() + overhead_bytes;
+        let mut of_broker = cx.transaction_budgets.of_broker.empty();
+        let mut of_user = cx.transaction_budgets.of_user.empty();
+        grow_share(cx, &mut of_connection, overhead_bytes, SHARE_EXCEEDED).await?;
+        grow_share(cx, &mut of_broker, bytes, BROKER_EXCEEDED).await?;
+        grow_share(cx, &mut of_user, bytes, USER_EXCEEDED).await?;
         self.messages.push(message);
-        self.memory.extend([of_connection, of_broker]);
+        self.memory.extend([of_connection, of_broker, of_user]);
+        let timeout = cx.core.amqp_consumer_timeout().unwrap_or(ACK_TIMEOUT);
+        self.timer.get_or_insert_with(|| (Instant::now(), timeout));
         Ok(())
+    }
+
+    /// An abandoned transaction would hold its memory for as long as its connection lasts.
+    pub(super) fn check_timeout(&self) -> Result<(), Fault> {
+        match self.timer {
+            Some((since, timeout)) if !timeout.is_zero() && since.elapsed() > timeout => {
+                Err(Fault::precondition(format!(
+                    "the transaction timed out: it was not committed within {} ms. Raise \
+                     listener.amqp.consumer_timeout",
+                    timeout.as_millis()
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn is_settled(&self, tag: u64) -> bool {
@@ -104,18 +125,17 @@ impl Channel {
     }
 
     /// Starts to commit. The connection serves its other channels until the result arrives.
-    pub(super) async fn commit(&mut self, cx: &mut Context) -> Result<Option<Method>, Fault> {
+    pub(super) fn commit(&mut self, cx: &mut Context) -> Result<Option<Method>, Fault> {
         let Transaction { messages, memory, settlements, .. } = self.end_transaction()?;
         // A permission may have been revoked since the publish. Then write nothing at all.
         messages.iter().try_for_each(Routed::check)?;
-        let mut sends = Vec::new();
-        for message in messages {
-            sends.extend(message.send(cx, self.number).await?);
+        for message in &messages {
+            message.return_if_unroutable(cx, self.number);
         }
         let take = |(tag, action)| Some((tag, self.consuming.take_unacked(tag)?, action));
         let settlements = settlements.into_iter().filter_map(take).collect();
         let channel = self.number;
-        let committed = finish_commit(sends, settlements).map(move |result| {
+        let committed = finish_commit(messages, settlements).map(move |result| {
             drop(memory);
             let result = result.map_err(|fault| {
                 let text = format!("the transaction may be committed in part: {}", fault.text);
@@ -149,9 +169,13 @@ impl Channel {
 
 /// If a message cannot be written, this drops the deliveries, which requeues them.
 async fn finish_commit(
-    sends: Vec<BoxFuture<'static, Result<(), Error>>>,
+    messages: Vec<Routed>,
     settlements: Vec<(u64, Held, Action)>,
 ) -> Result<(), Fault> {
+    let mut sends = Vec::new();
+    for message in messages {
+        sends.extend(message.send().await?);
+    }
     join_all(sends).await.into_iter().collect::<Result<(), Error>>()?;
     let settle = |(tag, held, action): (u64, Held, Action)| {
         (tag, action == Action::Ack, held.settle_with_outcome(action))

@@ -11,7 +11,7 @@ use super::exchanges::no_exchange;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::Error;
 use crate::auth::Operation;
-use crate::limits::EXTRA_KEYS_MAX;
+use crate::limits::{EXTRA_KEY_WORDS_MAX, EXTRA_KEYS_MAX};
 use crate::partition::headers::text_header;
 use crate::queues::{CC, QualifiedName, Queue, ROUTING_KEY};
 use crate::security::permit::Route;
@@ -21,6 +21,8 @@ use crate::security::permit::Route;
 #[non_exhaustive]
 pub struct Routes {
     targets: Vec<(QueueHandle, Route)>,
+    /// The caller and the exchange that it has published to, unless that is the default exchange.
+    exchange: Option<(Queues, QualifiedName)>,
 }
 
 impl Queues {
@@ -40,7 +42,7 @@ impl Queues {
                     let queue = self.find(&exchange.sibling(key), Access::Send)?;
                     targets.extend(queue.map(|queue| (queue, Route::Direct)));
                 }
-                return Ok(Routes { targets });
+                return Ok(Routes { targets, exchange: None });
             }
             self.authorize_exchange(Operation::Write, exchange)?;
             if self.find_exchange(exchange).await?.ok_or_else(|| no_exchange(exchange))?.internal {
@@ -52,7 +54,7 @@ impl Queues {
                 let route = if hop == Hop::Binding { Route::Delegated } else { Route::Direct };
                 targets.extend(QueueHandle::new(self, &queue).ok().map(|queue| (queue, route)));
             }
-            Ok(Routes { targets })
+            Ok(Routes { targets, exchange: Some((self.clone(), exchange.clone())) })
         })
     }
 }
@@ -73,8 +75,11 @@ impl Routes {
     /// Checks what can be checked of a [`Routes::send`] without writing anything.
     ///
     /// # Errors
-    /// If the caller may not write to one of the queues, or one of them would refuse the record.
+    /// If the caller may not write to the exchange or to a queue, or a queue would refuse the record.
     pub fn check(&self, record: &Record) -> Result<(), Error> {
+        if let Some((caller, exchange)) = &self.exchange {
+            caller.authorize_exchange(Operation::Write, exchange)?;
+        }
         self.targets.iter().try_for_each(|(target, route)| {
             target.permit(*route)?;
             target.accept(record.clone()).map(drop)
@@ -122,12 +127,17 @@ pub(crate) fn route(
     hops.filter_map(|(id, hop)| Some((Arc::clone(tables.get(id)?), hop))).collect()
 }
 
-/// The distinct routing keys of a record. Any producer can write headers, so their number is limited.
+/// The distinct routing keys of a record. Any producer can write headers, so the limits apply here too.
 fn routing_keys<'a>(record: &'a Record, blind_keys: &'a [String]) -> Vec<&'a str> {
     let copies = record.headers.iter().filter(|header| header.name == CC);
     let copies = copies.filter_map(|header| std::str::from_utf8(header.value.as_ref()?).ok());
     let mut keys = vec![text_header(record, ROUTING_KEY).unwrap_or_default()];
-    keys.extend(copies.chain(blind_keys.iter().map(String::as_str)).take(EXTRA_KEYS_MAX));
+    let mut words = 0;
+    let extra = copies.chain(blind_keys.iter().map(String::as_str)).take(EXTRA_KEYS_MAX);
+    keys.extend(extra.take_while(|key| {
+        words += key.split('.').count();
+        words <= EXTRA_KEY_WORDS_MAX
+    }));
     keys.sort_unstable();
     keys.dedup();
     keys

@@ -16,9 +16,15 @@ pub(super) fn rows() -> Vec<Row> {
         row("AMQP bindings in a cluster", BINDINGS_MAX.to_string(), "the channel is closed"),
         row("size of an AMQP message body", size(AMQP_BODY_BYTES_MAX), "the channel is closed"),
         row("keys in `CC` and `BCC`", EXTRA_KEYS_MAX.to_string(), "the channel is closed"),
+        row("words in those keys", EXTRA_KEY_WORDS_MAX.to_string(), "the channel is closed"),
         row(
             "uncommitted AMQP messages of a broker",
             "`limits.receive_bytes`, apart from other requests".to_owned(),
+            "the connection is closed",
+        ),
+        row(
+            "uncommitted AMQP messages of one user, with ACLs enforced",
+            "half of `limits.receive_bytes`".to_owned(),
             "the connection is closed",
         ),
         row(
