@@ -321,3 +321,55 @@ async fn a_partition_moves_only_after_its_consumer_was_told_and_released_it() {
     assert_eq!((group.group_state.as_str(), group.members.len()), ("Stable", 1));
     kafka.cluster.stop_all().await;
 }
+
+/// Starts a mixed group. The classic member has `orders/1`, and the KIP-848 consumer `orders/0`.
+async fn mixed_group(kafka: &Kafka) -> JoinGroupResponse {
+    let joined = kafka.join(3, "", None, 60_000).await;
+    assert_eq!(kafka.sync(&joined).await.error_code, code::NONE);
+    assert_eq!(kafka.consume("new", 0, Some(&[])).await.1[0].partitions, [0]);
+    joined
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_classic_member_of_a_mixed_group_that_never_rejoins_is_removed() {
+    let mut kafka = Kafka::start(1).await;
+    let joined = mixed_group(&kafka).await;
+    kafka.consume("new", -1, None).await;
+    let begun = Instant::now();
+    while kafka.heartbeat(&joined).await == code::REBALANCE_IN_PROGRESS {
+        assert!(begun.elapsed() < WAIT_MAX, "the member holds partitions that it never reads");
+        sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(kafka.heartbeat(&joined).await, code::UNKNOWN_MEMBER_ID);
+    kafka.cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_join_of_a_cooperative_member_restarts_its_rebalance_timeout() {
+    // Version 1 of the subscription: the member still owns both partitions.
+    const OWNS_BOTH: &[u8] = b"\0\x01\0\0\0\x01\0\x06orders\0\0\0\0\
+        \0\0\0\x01\0\x06orders\0\0\0\x02\0\0\0\0\0\0\0\x01";
+    let mut kafka = Kafka::start(1).await;
+    kafka.consume("old", 0, Some(&[])).await;
+    let member = kafka.join(3, "", None, 60_000).await.member_id;
+    kafka.consume("old", -1, None).await;
+    assert_eq!(kafka.consume("new", 0, Some(&[])).await.1, []);
+    let metadata = Bytes::from_static(OWNS_BOTH);
+    let join = JoinGroupRequest {
+        group_id: GROUP.into(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 3_000,
+        member_id: member,
+        protocol_type: "consumer".into(),
+        protocols: vec![JoinGroupRequestProtocol { name: "range".into(), metadata }],
+        ..Default::default()
+    };
+    let begun = Instant::now();
+    while begun.elapsed() < Duration::from_secs(4) {
+        let joined = kafka.call(3, &join, |it| it.error_code).await;
+        assert_eq!(joined.error_code, code::NONE);
+        assert_eq!(kafka.heartbeat(&joined).await, code::REBALANCE_IN_PROGRESS);
+        sleep(Duration::from_millis(100)).await;
+    }
+    kafka.cluster.stop_all().await;
+}

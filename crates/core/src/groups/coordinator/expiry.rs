@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use tidelog_raft::{CommandError, Coordinator};
 use tidelog_state::group::{Command, Group, OffsetChange};
 use tidelog_state::metadata::{Machine, TopicState};
-use tidelog_types::{GroupName, RaftGroupId, TopicId};
+use tidelog_types::{GroupName, RaftGroupId, Timestamp, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
@@ -167,7 +167,11 @@ fn expire_commands(
     for (name, group) in groups {
         for (member_id, member) in group.members() {
             let silent = core.sessions.silence(id, name, member_id) > member.session_timeout;
-            let revoking = core.sessions.revoking(id, name, member_id, member.revoking_since);
+            // A classic member of a mixed group has one rebalance timeout for each join that it owes.
+            // A join restarts the timer, so a constant can stand for the revocation.
+            let owes_join = group.must_rejoin(member_id.as_str());
+            let since = if owes_join { Some(Timestamp(0)) } else { member.revoking_since };
+            let revoking = core.sessions.revoking(id, name, member_id, since);
             if silent || revoking > member.rebalance_timeout {
                 let reason = if silent { "session timeout" } else { "rebalance timeout" };
                 let client_id = member.client_id.as_str();

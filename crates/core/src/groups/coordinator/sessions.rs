@@ -173,6 +173,16 @@ impl Sessions {
         seen.1.elapsed()
     }
 
+    /// Gives the member a full rebalance timeout again.
+    pub(crate) fn restart_rebalance_timeout(
+        &self,
+        coordinator: RaftGroupId,
+        group: &GroupName,
+        member: &MemberId,
+    ) {
+        self.revoking(coordinator, group, member, None);
+    }
+
     /// Drops members that have left the coordinator's groups. Called after all members were
     /// checked.
     pub(crate) fn retain(

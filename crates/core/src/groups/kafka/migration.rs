@@ -83,7 +83,11 @@ pub(super) async fn join_mixed(
     };
     let topics = prepare_join(group.session, &group.led, &group.name, &subscription).await?;
     let (member, settings) = (id.clone(), settings.clone());
-    group.propose(KafkaCommand::MixedJoin { member, is_new, settings, topics }).await.map(drop)
+    group.propose(KafkaCommand::MixedJoin { member, is_new, settings, topics }).await?;
+    // A cooperative consumer needs two joins to release a partition, and may take its time for each.
+    let coordinator = group.led.coordinator.id();
+    group.session.core.sessions.restart_rebalance_timeout(coordinator, &group.name, id);
+    Ok(())
 }
 
 /// Looks up the classic member that sent a request. Returns `None` if the group's members assign
