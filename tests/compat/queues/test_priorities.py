@@ -1,7 +1,7 @@
 """Priorities together with the other protocols, transactions, backups, trims and failovers."""
 
 import pytest
-from harness.amqp import get
+from harness.amqp import closes, get
 from harness.processes import TIMEOUT_S, wait_until
 from sqs.clients import Queue, bodies
 
@@ -10,6 +10,7 @@ from .operations import Operator, begin
 pytestmark = pytest.mark.tidelog_only
 
 PRIORITY = "tidelog-priority"
+DELAY = "tidelog-delay-ms"
 
 
 def send(operator, name, priority, *values):
@@ -118,3 +119,73 @@ def test_an_urgent_record_overtakes_a_backlog_beyond_the_table_after_a_restart(o
         own_cluster.wait_until_healthy()
     assert operator.take(name, 3) == ["urgent", "0", "1"]
     assert operator.counts(name)["ready"] == backlog - 2
+
+
+def produce(rdkafka, name, values, headers):
+    producer = rdkafka.producer(linger_ms=1000, batch_num_messages=100_000)
+    for value in values:
+        producer.produce(name, value, headers=headers)
+    assert producer.flush(TIMEOUT_S) == 0
+
+
+@pytest.mark.slow
+def test_delayed_records_do_not_stall_the_ready_records_before_them(operator, rdkafka, name):
+    create(operator, name)
+    send(operator, name, 0, *"abc")
+    produce(rdkafka, name, ["later"] * 61_000, {DELAY: "3600000"})
+    wait_until(lambda: operator.counts(name)["delayed"] > 60_000, "the delayed records")
+    assert operator.take(name, 3) == ["a", "b", "c"]
+
+
+def test_a_due_record_does_not_overtake_the_backlog_of_its_priority(operator, name):
+    create(operator, name)
+    send(operator, name, 0, *"abcd")
+    send(operator, name, 0, "due 1", "due 2", "due 3", "--delay", "1ms")
+    wait_until(lambda: operator.counts(name)["ready_min"] == 7, "the due time")
+    assert operator.take(name, 7) == [*"abcd", "due 1", "due 2", "due 3"]
+
+
+def test_a_due_record_is_not_evicted_before_older_ones(operator, channel, name):
+    channel.queue_declare(name, arguments={"x-max-priority": 9, "x-max-length": 4})
+    send(operator, name, 0, *"abc")
+    send(operator, name, 0, "due", "--delay", "1ms")
+    wait_until(lambda: operator.counts(name)["ready_min"] == 4, "the due time")
+    send(operator, name, 1, "x", "y", "z")
+    wait_until(lambda: operator.counts(name)["dropped"], "the evictions")
+    assert operator.take(name, 4) == ["x", "y", "z", "due"]
+
+
+def test_a_burst_evicts_only_the_lowest_priority(operator, rdkafka, channel, name):
+    channel.queue_declare(name, arguments={"x-max-priority": 9, "x-max-length": 5000})
+    producer = begin(rdkafka, name, [])
+    for number in range(8192):
+        producer.produce(name, str(number), headers={PRIORITY: "9" if number < 4096 else "0"})
+    producer.commit_transaction(TIMEOUT_S)
+    wait_until(lambda: sum(operator.counts(name)["dropped"].values()) == 3192, "the evictions")
+    assert operator.take(name, 1) == ["0"]
+
+
+def test_a_backup_does_not_bring_back_purged_records(operator, rdkafka, name, tmp_path):
+    create(operator, name)
+    producer = begin(rdkafka, name, ["open 1"])
+    send(operator, name, 0, "purged 1", "purged 2")
+    producer.produce(name, "open 2", key="k")
+    assert producer.flush(TIMEOUT_S) == 0
+    operator.run("queue", "purge", name, "-y")
+    producer.commit_transaction(TIMEOUT_S)
+    send(operator, name, 0, "later")
+    wait_until(lambda: operator.counts(name)["ready_min"] == 3, "the commit")
+    operator.restore(name, tmp_path)
+    assert operator.take(name, 3) == ["open 1", "open 2", "later"]
+
+
+def test_a_commit_fails_if_a_seek_has_returned_its_delivery_to_the_backlog(operator, clients, name):
+    create(operator, name)
+    send(operator, name, 0, "first", "second")
+    assert operator.take(name, 1) == ["first"]
+    tx = clients.channel()
+    tx.tx_select()
+    tx.basic_ack(get(tx, name).tag)
+    operator.run("queue", "seek", name, "--to", "start", "-y")
+    with closes(tx, 406, "has lost its lease"):
+        tx.tx_commit()

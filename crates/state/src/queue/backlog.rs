@@ -3,9 +3,7 @@
 //! `settle` ends leases, `expiry` computes TTLs, `position` moves the whole queue, `lanes` sorts it by
 //! priority, and `accounting` counts what is dropped.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use tidelog_types::{Offset, Timestamp, canary};
@@ -147,12 +145,6 @@ impl Backlog {
         Counts { available, leased, waiting: due.len(), dying: dying.len() }
     }
 
-    /// The number of available records with one of these priorities.
-    #[must_use]
-    pub fn available_with(&self, priorities: RangeInclusive<u8>) -> usize {
-        self.index.available_by_priority.range(priorities).map(|(_, count)| count).sum()
-    }
-
     /// The bytes of values that certainly wait for a worker, if the queue has a byte limit.
     #[must_use]
     pub fn ready_bytes_min(&self) -> u64 {
@@ -277,19 +269,13 @@ impl Backlog {
     }
 
     /// Dead-letters the oldest available record of the lowest priority, because the queue is too
-    /// long. Returns false if there is none, or if a lane has a lower priority.
+    /// long. Returns false if there is none, or if a lane may have it.
     pub fn drop_head(&mut self, now: Timestamp) -> bool {
         let Some((&lowest, _)) = self.index.available_by_priority.first_key_value() else {
             return false;
         };
-        let head = if self.queue.settings.priority_max == 0 {
-            self.index.available.first().copied()
-        } else if self.table.lanes.range(..lowest).next().is_some() {
-            None
-        } else {
-            let first = self.index.leasable.range((Reverse(lowest), Offset::ZERO)..).next();
-            first.map(|(_, offset)| *offset)
-        };
+        let has_lower_lane = self.table.lanes.range(..lowest).next().is_some();
+        let head = self.oldest_available(lowest).filter(|_| !has_lower_lane);
         head.inspect(|head| self.give_up(*head, DeathReason::MaxLength, now)).is_some()
     }
 

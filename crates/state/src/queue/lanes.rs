@@ -16,6 +16,7 @@
 //!
 //! A record with a due time is never in a lane. It gets an entry at once, so that its timer runs.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tidelog_types::queue::DropReason;
@@ -77,6 +78,30 @@ impl Backlog {
         let lane = self.table.lanes.get(&self.priority_of(record));
         record.due.is_none()
             && lane.is_some_and(|lane| (lane.next..self.table.cursor).contains(&record.offset))
+    }
+
+    /// The oldest available record of a priority, unless its lane may have an older one. That happens
+    /// when a delayed record has come due.
+    #[must_use]
+    pub fn oldest_available(&self, priority: u8) -> Option<Offset> {
+        let end = self.lane_position(priority);
+        if self.queue.settings.priority_max == 0 {
+            // The order of its key may keep an available record from being leasable.
+            return self.index.available.range(..end).next().copied();
+        }
+        let ranks = (Reverse(priority), Offset::ZERO)..(Reverse(priority), end);
+        self.index.leasable.range(ranks).next().map(|(_, offset)| *offset)
+    }
+
+    /// Whether at least `count` leasable records come before the records in a lane.
+    #[must_use]
+    pub fn has_leasable_before_lane(&self, priority: u8, count: usize) -> bool {
+        let before = self.index.leasable.range(..(Reverse(priority), self.lane_position(priority)));
+        count <= self.index.leasable.len() && before.take(count).count() == count
+    }
+
+    fn lane_position(&self, priority: u8) -> Offset {
+        self.table.lanes.get(&priority).map_or(Offset(u64::MAX), |lane| lane.next)
     }
 
     /// Moves the cursor past a record without a due time, and adds the record to its lane.

@@ -135,9 +135,13 @@ impl ActiveQueue {
             Operation::Lease(lease) => {
                 return self.request_lease(cx, lease, reply, responses).await;
             }
-            Operation::Settle(settle) => Body::Ready(Ok(results(
-                settle.settlements.iter().map(|settlement| self.settle(cx, settlement)).collect(),
-            ))),
+            Operation::Settle(settle) => {
+                let mut outcomes = Vec::with_capacity(settle.settlements.len());
+                for settlement in &settle.settlements {
+                    outcomes.push(self.settle(cx, settlement).await);
+                }
+                Body::Ready(Ok(results(outcomes)))
+            }
             Operation::Abandon(lease) => {
                 self.abandon(cx, LeaseId::new(lease));
                 done(Ok(()))
@@ -207,7 +211,7 @@ impl ActiveQueue {
     /// When the queue needs a round even if nothing else happens.
     pub(super) fn wake_at(&self, cx: &Context) -> Option<Instant> {
         let now = cx.core.now();
-        let head = self.head.filter(|_| self.has_room());
+        let head = self.head.filter(|_| self.has_room_at_cursor());
         let head_expiry = head.and_then(|head| self.backlog.expiry_of(&head.info));
         let timers = [
             self.backlog.next_timer(),
@@ -230,10 +234,13 @@ impl ActiveQueue {
         self.backlog.table().entries.len() < self.entries_max
     }
 
-    fn settle(&mut self, cx: &Context, settlement: &PeerSettlement) -> u64 {
+    async fn settle(&mut self, cx: &Context, settlement: &PeerSettlement) -> u64 {
         let (offset, lease) = (Offset(settlement.offset), LeaseId::new(settlement.lease));
         let action = action_of(settlement);
-        let outcome = self.backlog.settle(offset, lease, &action, cx.core.now());
+        let mut outcome = self.backlog.settle(offset, lease, &action, cx.core.now());
+        if outcome == SettleOutcome::Finished && self.may_be_in_lane(cx, offset).await {
+            outcome = SettleOutcome::LeaseLost;
+        }
         if action == Action::Ack && outcome == SettleOutcome::Applied {
             cx.core.queues.acked.add(1);
         }

@@ -18,6 +18,9 @@ use crate::Error;
 /// they get the best record so far, so that fast producers cannot starve them.
 const SORTING_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// The lanes keep a tenth of a queue's entries.
+const LANE_RESERVE_DIVISOR: usize = 10;
+
 impl ActiveQueue {
     /// Moves the cursor to the end of the log, and admits as many records as the workers want.
     pub(super) async fn read_lanes(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
@@ -53,8 +56,28 @@ impl ActiveQueue {
 
     /// Whether a lane lacks an available record. Each needs one, so that its TTL runs.
     pub(super) fn has_idle_lane(&self) -> bool {
-        let is_idle = |priority: &u8| self.backlog.available_with(*priority..=*priority) == 0;
+        let is_idle = |priority: &u8| self.backlog.oldest_available(*priority).is_none();
         self.has_room() && self.backlog.table().lanes.keys().any(is_idle)
+    }
+
+    /// Whether the record at the cursor may get an entry. Delayed records must leave some entries to
+    /// the lanes, or they would stall the ready records before them.
+    pub(super) fn has_room_at_cursor(&self) -> bool {
+        let table = self.backlog.table();
+        let reserved =
+            if table.lanes.is_empty() { 0 } else { self.entries_max / LANE_RESERVE_DIVISOR };
+        table.entries.len() + reserved < self.entries_max
+    }
+
+    /// Whether a record without an entry may be unfinished, because a seek has put it into a lane again.
+    pub(super) async fn may_be_in_lane(&mut self, cx: &Context, offset: Offset) -> bool {
+        if self.backlog.table().lanes.values().all(|lane| lane.next > offset) {
+            return false;
+        }
+        match self.records.get(cx, offset).await {
+            Ok(record) => record.is_some_and(|record| self.is_in_lane(&record)),
+            Err(_) => true,
+        }
     }
 
     /// Reads the record at a lane's position, and admits it if it belongs to the lane. Returns the
@@ -101,7 +124,7 @@ impl ActiveQueue {
             if head.info.due.is_none() {
                 self.tally.remove(head.info.offset);
                 self.backlog.defer(&head.info);
-            } else if self.has_room() {
+            } else if self.has_room_at_cursor() {
                 self.admit(head, now);
             } else {
                 return Ok(true);
@@ -119,9 +142,9 @@ impl ActiveQueue {
         let priorities = Vec::from_iter(self.backlog.table().lanes.keys().rev().copied());
         for priority in priorities {
             while self.has_room() && self.backlog.table().lanes.contains_key(&priority) {
-                let is_wanted = self.backlog.available_with(priority..=u8::MAX) < wanted
-                    && admitted_bytes < bytes_wanted;
-                if !is_wanted && self.backlog.available_with(priority..=priority) > 0 {
+                let is_wanted = admitted_bytes < bytes_wanted
+                    && !self.backlog.has_leasable_before_lane(priority, wanted);
+                if !is_wanted && self.backlog.oldest_available(priority).is_some() {
                     break;
                 } else if budget.is_spent() {
                     self.resume_at = Some(Instant::now());

@@ -43,12 +43,14 @@ impl ActiveQueue {
     fn is_too_long(&mut self, cx: &Context) -> bool {
         let settings = &self.backlog.queue().settings;
         let bytes_max = settings.length_bytes_max;
+        // A record that is not sorted yet may be the one to evict, so it must not push out another.
+        let unsorted = if settings.priority_max > 0 { self.tally.ready } else { 0 };
         let has_too_many = settings.length_max.is_some_and(|max| {
             if canary!(OffsetsCountedAsRecords) {
                 self.tally = Tally::default();
                 return self.ready_max(cx) > max;
             }
-            self.ready_min() > max
+            self.ready_min() - unsorted > max
         });
         has_too_many || bytes_max.is_some_and(|max| self.backlog.ready_bytes_min() > max)
     }

@@ -104,29 +104,49 @@ impl ActiveQueue {
             },
         });
         let mut unfinished = Vec::from_iter(unfinished);
-        let lanes = Vec::from_iter(table.lanes.iter().map(|(priority, lane)| QueueLane {
-            priority: (*priority).into(),
-            next_offset: lane.next.to_wire(),
+        let (cursor, lanes) = (table.cursor, table.lanes.clone());
+        let start = lanes.values().map(|lane| lane.next).fold(cursor, Offset::min);
+        let next = self.list_exempt_records(cx, start, &mut unfinished).await?;
+        unfinished.sort_by_key(|record| record.offset);
+        let lanes = Vec::from_iter(lanes.into_iter().map(|(priority, lane)| QueueLane {
+            priority: priority.into(),
+            next_offset: lane.next.max(next).to_wire(),
             records_max: lane.records_max(),
         }));
-        // Up to the end of the last purge or seek, only the transactions that were open are unfinished.
-        let (mut next, skipped_end) = (table.cursor, table.history.start.end);
+        Ok(QueueCheckpoint { next_offset: cursor.max(next).to_wire(), unfinished, lanes })
+    }
+
+    /// Lists the records from `start` on that the last purge or seek has spared, because their
+    /// transactions were open. A checkpoint cannot name transactions. Returns where the list ends.
+    async fn list_exempt_records(
+        &mut self,
+        cx: &Context,
+        start: Offset,
+        unfinished: &mut Vec<UnfinishedRecord>,
+    ) -> Result<Offset, Error> {
+        let (mut next, skipped_end) = (start, self.backlog.table().history.start.end);
         while next < skipped_end && unfinished.len() < ENTRIES_PER_QUEUE_MAX {
             next = match self.records.next(cx, next).await? {
                 Next::Record(record) if record.info.offset >= skipped_end => skipped_end,
                 Next::Record(record) => {
-                    unfinished.extend(self.includes(&record).then(|| UnfinishedRecord {
-                        offset: record.info.offset.to_wire(),
-                        due_time_ms: record.info.due.map(|due| due.0),
-                        ..UnfinishedRecord::default()
-                    }));
-                    record.info.offset.next()
+                    let (table, offset) = (self.backlog.table(), record.info.offset);
+                    let is_unread = offset >= table.cursor && self.includes(&record);
+                    if (is_unread || self.is_in_lane(&record))
+                        && !table.entries.contains_key(&offset)
+                    {
+                        unfinished.push(UnfinishedRecord {
+                            offset: offset.to_wire(),
+                            due_time_ms: record.info.due.map(|due| due.0),
+                            ..UnfinishedRecord::default()
+                        });
+                    }
+                    offset.next()
                 }
                 Next::GapUntil(end) => end,
                 Next::End => break,
             };
         }
-        Ok(QueueCheckpoint { next_offset: next.to_wire(), unfinished, lanes })
+        Ok(next)
     }
 
     /// Replaces the progress with a checkpoint from a backup. If a read fails, nothing changes.

@@ -52,7 +52,7 @@ impl Leader {
         self.backlog.doubt_lanes_below(self.compacted_end);
         for priority in 0..=PRIORITY_MAX {
             while let Some(lane) = self.backlog.table().lanes.get(&priority)
-                && self.backlog.available_with(priority..=priority) == 0
+                && self.backlog.oldest_available(priority).is_none()
             {
                 let next = self.log.range(lane.next..).next().map(|(_, record)| *record);
                 if let Some(record) = next.filter(|it| self.backlog.priority_of(it) == priority) {
