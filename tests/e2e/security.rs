@@ -40,17 +40,28 @@ fn run(dir: &Path, line: &str) -> Ended {
 
 /// Runs `security init` for one broker on free ports. Returns the output and the client address.
 fn init(dir: &Path) -> (String, String) {
-    let ports = free_ports(4).unwrap();
-    let said = run(dir, &format!("security init pki --brokers 1@127.0.0.1:{}", ports[3]));
+    let ports = free_ports(8).unwrap();
+    let said = run(dir, &format!("security init pki --brokers 1@127.0.0.1:{}", ports[7]));
     let said = said.succeeded().stdout;
     let file = dir.join("pki/broker-1/tidelog.toml");
     let texts = [said, fs::read_to_string(&file).unwrap()];
     let [said, config] = texts.map(|text| {
-        let moves = [7071, 8071, 9092].into_iter().zip(&ports);
-        moves.fold(text, |text, (from, to)| text.replace(&format!(":{from}"), &format!(":{to}")))
+        let moves = [7071, 8071, 9092, 5672, 9324, 8080, 8081].into_iter().zip(&ports);
+        moves.fold(text, |text, (from, to)| move_port(&text, from, *to))
     });
     fs::write(file, config + "\n[storage]\nfree_min = \"0B\"\n").unwrap();
     (said, format!("127.0.0.1:{}", ports[0]))
+}
+
+/// Replaces a port, but not the first digits of a longer one.
+fn move_port(text: &str, from: u16, to: u16) -> String {
+    let from = format!(":{from}");
+    let mut parts = text.split(&from);
+    let first = parts.next().unwrap().to_owned();
+    parts.fold(first, |moved, rest| match rest.starts_with(|c: char| c.is_ascii_digit()) {
+        true => format!("{moved}{from}{rest}"),
+        false => format!("{moved}:{to}{rest}"),
+    })
 }
 
 /// Returns the arguments of the printed command that starts with `start`.
@@ -76,7 +87,7 @@ fn the_commands_that_init_prints_give_a_cluster_that_requires_credentials() {
     let status = run(dir, "security status -o json").item();
     let listeners = status["brokers"][0]["listeners"].as_array().unwrap();
     let auth = Vec::from_iter(listeners.iter().map(|it| it["client_auth"].as_str().unwrap()));
-    assert_eq!(auth, ["optional", "required", "optional", "optional"]);
+    assert_eq!((&auth[..2], &auth[2..]), (&["optional", "required"][..], &["optional"; 6][..]));
     assert!(listeners.iter().all(|it| it["mode"] == "require" && it["expires"].is_string()));
     assert_eq!(status["next_steps"], serde_json::json!([]));
     assert_eq!(status["brokers"][0]["authorization"]["mode"], "enforce");

@@ -62,6 +62,34 @@ pub(super) struct Ports {
     pub(super) internal: u16,
     http: u16,
     kafka: u16,
+    // The manifests of earlier releases lack these.
+    amqp: Option<u16>,
+    sqs: Option<u16>,
+    console: Option<u16>,
+    registry: Option<u16>,
+}
+
+impl Ports {
+    /// The listeners whose addresses the broker tells others.
+    const fn advertised(self) -> [(Endpoint, u16); 4] {
+        [
+            (Endpoint::Client, self.client),
+            (Endpoint::Internal, self.internal),
+            (Endpoint::Http, self.http),
+            (Endpoint::Kafka, self.kafka),
+        ]
+    }
+
+    /// The listeners that never redirect a client.
+    fn unadvertised(self) -> impl Iterator<Item = (Endpoint, u16)> {
+        let all = [
+            (Endpoint::Amqp, self.amqp),
+            (Endpoint::Sqs, self.sqs),
+            (Endpoint::Console, self.console),
+            (Endpoint::Registry, self.registry),
+        ];
+        all.into_iter().filter_map(|(name, port)| Some((name, port?)))
+    }
 }
 
 impl Broker {
@@ -80,8 +108,9 @@ impl Broker {
             other.eq_ignore_ascii_case(&host) || (is_loopback(other) && is_loopback(&host))
         };
         let neighbors = placed.iter().filter(|it| is_here(&it.host)).map(|it| it.ports);
-        let mut taken: Vec<u16> =
-            neighbors.flat_map(|it| [it.client, it.internal, it.http, it.kafka]).collect();
+        let listeners =
+            neighbors.flat_map(|it| it.advertised().into_iter().chain(it.unadvertised()));
+        let mut taken: Vec<u16> = listeners.map(|(_, port)| port).collect();
         if let Some(port) = spec.port.filter(|port| taken.contains(port)) {
             return Err(Failure::usage(format!("another broker on {host} uses port {port}")));
         }
@@ -93,7 +122,16 @@ impl Broker {
             port
         };
         let internal = spec.port.unwrap_or_else(|| take(7171));
-        let ports = Ports { client: take(7071), internal, http: take(8071), kafka: take(9092) };
+        let ports = Ports {
+            client: take(7071),
+            internal,
+            http: take(8071),
+            kafka: take(9092),
+            amqp: Some(take(5672)),
+            sqs: Some(take(9324)),
+            console: Some(take(8080)),
+            registry: Some(take(8081)),
+        };
         let mut broker = Self { id, initial: false, names: vec![host.clone()], host, ports };
         if is_loopback(&broker.host) {
             broker.add_names(["localhost", "127.0.0.1"]);
@@ -162,18 +200,17 @@ impl Directory {
             Value::from(peers),
         );
         text += &format!("\n[security]\n{}", security_section(admin_token));
-        for (name, port) in [
-            (Endpoint::Client, broker.ports.client),
-            (Endpoint::Internal, broker.ports.internal),
-            (Endpoint::Http, broker.ports.http),
-            (Endpoint::Kafka, broker.ports.kafka),
-        ] {
+        text += &format!("\n[tls]\n{}", self.tls_section(id, Endpoint::Client));
+        for (name, port) in broker.ports.advertised() {
             let (bind, advertised) = (broker.bind_address(port), broker.address(port));
-            text += &format!(
-                "\n[listener.{name}]\nbind = \"{bind}\"\nadvertised = \"{advertised}\"\n\
-                 \n[listener.{name}.tls]\n{}",
-                self.tls_section(id, name)
-            );
+            text +=
+                &format!("\n[listener.{name}]\nbind = \"{bind}\"\nadvertised = \"{advertised}\"\n");
+            if name == Endpoint::Internal {
+                text += &format!("\n[listener.{name}.tls]\n{}", self.tls_section(id, name));
+            }
+        }
+        for (name, port) in broker.ports.unadvertised() {
+            text += &format!("\n[listener.{name}]\nbind = \"{}\"\n", broker.bind_address(port));
         }
         text
     }

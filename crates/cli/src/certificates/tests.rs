@@ -16,7 +16,7 @@ fn settings(directory: &Directory, id: u32) -> Settings {
     let file = directory.broker_dir(id).join("tidelog.toml");
     let settings = Settings::load(Some(&file), std::iter::empty()).unwrap();
     let listeners: Vec<_> = TlsListener::read_all(&settings).map(Result::unwrap).collect();
-    assert_eq!(listeners.len(), 4);
+    assert_eq!(listeners.len(), 8);
     assert!(listeners.iter().all(|listener| listener.unnamed_host(&settings).is_none()));
     settings
 }
@@ -30,6 +30,22 @@ fn brokers_on_one_machine_get_distinct_ports() {
     let ports = |id| settings(&directory, id).listener.client.bind.port;
     assert_eq!([1, 2, 3, 4, 5, 6].map(ports), [7072, 7073, 7071, 7071, 7072, 7073]);
     assert_eq!(settings(&directory, 6).seeds.len(), 5);
+}
+
+#[test]
+fn a_directory_of_an_earlier_release_gets_further_brokers() {
+    let dir = tempfile::tempdir().unwrap();
+    init(dir.path(), "1@a").unwrap();
+    let manifest = dir.path().join("ca/cluster.toml");
+    let text = fs::read_to_string(&manifest).unwrap();
+    let is_new =
+        |line: &&str| ["amqp", "sqs", "console", "registry"].iter().any(|it| line.starts_with(it));
+    let (new, old): (Vec<_>, Vec<_>) = text.lines().partition(is_new);
+    assert_eq!(new.len(), 4);
+    fs::write(&manifest, old.join("\n")).unwrap();
+    let mut directory = Directory::open(dir.path()).unwrap();
+    directory.issue_broker(&"2@a".parse().unwrap(), &[], None).unwrap();
+    assert_eq!(settings(&directory, 2).listener.client.bind.port, 7072);
 }
 
 #[test]

@@ -29,6 +29,20 @@ impl Settings {
         ]
     }
 
+    /// The TLS settings of the listeners that are on and serve clients, which is all but the internal one.
+    pub(super) fn client_tls_mut(&mut self) -> impl Iterator<Item = (Endpoint, &mut ListenerTls)> {
+        let all = [
+            (Endpoint::Client, true, &mut self.tls.client),
+            (Endpoint::Http, true, &mut self.tls.http),
+            (Endpoint::Kafka, self.kafka.bind.is_some(), &mut self.tls.kafka),
+            (Endpoint::Amqp, self.amqp.bind.is_some(), &mut self.amqp.tls),
+            (Endpoint::Sqs, self.sqs.bind.is_some(), &mut self.sqs.tls),
+            (Endpoint::Console, self.console.bind.is_some(), &mut self.console.tls),
+            (Endpoint::Registry, self.registry.bind.is_some(), &mut self.registry.tls),
+        ];
+        all.into_iter().filter_map(|(name, is_on, tls)| is_on.then_some((name, tls)))
+    }
+
     /// The TLS settings of every listener, whether or not it is on.
     pub(crate) fn all_tls(&self) -> impl Iterator<Item = (Endpoint, &ListenerTls)> {
         self.tls.listeners().into_iter().chain([

@@ -28,7 +28,9 @@ pub(super) struct Key {
 impl Key {
     /// The environment variable that overrides this key.
     pub(super) fn variable(&self) -> String {
-        format!("TIDELOG_{}", self.name.replace('.', "_").to_uppercase())
+        // `TIDELOG_TLS_CERT` and `TIDELOG_TLS_KEY` name the client certificate of the command line.
+        let prefix = if self.name.starts_with("tls.") { "TIDELOG_LISTENER_" } else { "TIDELOG_" };
+        format!("{prefix}{}", self.name.replace('.', "_").to_uppercase())
     }
 
     /// Describes the allowed values, for error messages.
@@ -101,20 +103,30 @@ keys! {
     "The ids and internal addresses of the 1, 3 or 5 brokers that form a new cluster. The list must be the same on all of them, and a broker with a different list is rejected. Set either this or `seeds`."
     "seeds": Vec<HostPort> = seeds;
     "Internal addresses of brokers in an existing cluster that this broker joins. The broker waits until at least one of them responds."
+    "tls.mode": TlsMode = tls.defaults.mode;
+    "Whether the listeners use [TLS](security.md). The keys in `tls` apply to all listeners but the internal one. `accept` and `prefer` allow both TLS and plaintext on the same port, so that clients can move one at a time."
+    "tls.cert": Option<PathBuf> = tls.defaults.cert;
+    "The PEM file with the listeners' certificate, followed by any intermediate CAs. It must be valid for the advertised hosts. The broker rereads all TLS files every 10 s."
+    "tls.key": Option<PathBuf> = tls.defaults.key;
+    "The PEM file with the certificate's private key, unencrypted."
+    "tls.client_ca": Option<PathBuf> = tls.defaults.client_ca;
+    "The PEM file with the CAs that sign client certificates."
+    "tls.client_auth": ClientAuth = tls.defaults.client_auth;
+    "Whether TLS clients need a certificate. With `optional`, a client may send none, but not an invalid one."
     "listener.client.bind": HostPort = listener.client.bind;
     "The address on which the broker serves clients. Clients must be able to reach it."
     "listener.client.advertised": Option<HostPort> = listener.client.advertised;
     "The address that clients are told to connect to. Defaults to `bind`. If it is wrong, clients can bootstrap but cannot reach the other brokers."
     "listener.client.tls.mode": TlsMode = tls.client.mode;
-    "Whether the listener uses [TLS](security.md). `accept` and `prefer` allow both TLS and plaintext on the same port, so that clients can move one at a time."
+    "Overrides `tls.mode` for the gRPC client listener."
     "listener.client.tls.cert": Option<PathBuf> = tls.client.cert;
-    "The PEM file with the listener's certificate, followed by any intermediate CAs. It must be valid for the advertised host. The broker rereads all TLS files every 10 s."
+    "Overrides `tls.cert` for the gRPC client listener."
     "listener.client.tls.key": Option<PathBuf> = tls.client.key;
-    "The PEM file with the certificate's private key, unencrypted."
+    "Overrides `tls.key` for the gRPC client listener."
     "listener.client.tls.client_ca": Option<PathBuf> = tls.client.client_ca;
-    "The PEM file with the CAs that sign client certificates."
+    "Overrides `tls.client_ca` for the gRPC client listener."
     "listener.client.tls.client_auth": ClientAuth = tls.client.client_auth;
-    "Whether TLS clients need a certificate. With `optional`, a client may send none, but not an invalid one."
+    "Overrides `tls.client_auth` for the gRPC client listener."
     "listener.internal.bind": HostPort = listener.internal.bind;
     "The address on which the broker serves other brokers. If they cannot reach it, they consider this broker dead."
     "listener.internal.advertised": Option<HostPort> = listener.internal.advertised;
@@ -132,81 +144,81 @@ keys! {
     "listener.http.advertised": Option<HostPort> = listener.http.advertised;
     "The HTTP address that is advertised to monitoring tools. Defaults to `bind`."
     "listener.http.tls.mode": TlsMode = tls.http.mode;
-    "Like `listener.client.tls.mode`, for the HTTP listener."
+    "Overrides `tls.mode` for the HTTP listener."
     "listener.http.tls.cert": Option<PathBuf> = tls.http.cert;
-    "Like `listener.client.tls.cert`, for the HTTP listener."
+    "Overrides `tls.cert` for the HTTP listener."
     "listener.http.tls.key": Option<PathBuf> = tls.http.key;
-    "Like `listener.client.tls.key`, for the HTTP listener."
+    "Overrides `tls.key` for the HTTP listener."
     "listener.http.tls.client_ca": Option<PathBuf> = tls.http.client_ca;
-    "Like `listener.client.tls.client_ca`, for the HTTP listener."
+    "Overrides `tls.client_ca` for the HTTP listener."
     "listener.http.tls.client_auth": ClientAuth = tls.http.client_auth;
-    "Like `listener.client.tls.client_auth`, for the HTTP listener."
+    "Overrides `tls.client_auth` for the HTTP listener."
     "listener.kafka.bind": Option<HostPort> = kafka.bind;
     "The address on which the broker serves [Kafka clients](kafka.md). Without it, the Kafka listener is off. Set it on all brokers or on none."
     "listener.kafka.advertised": Option<HostPort> = kafka.advertised;
     "The address that Kafka clients are told to connect to. Defaults to `bind`. If it is wrong, clients can bootstrap but cannot produce or consume."
     "listener.kafka.tls.mode": TlsMode = tls.kafka.mode;
-    "Like `listener.client.tls.mode`, for the Kafka listener."
+    "Overrides `tls.mode` for the Kafka listener."
     "listener.kafka.tls.cert": Option<PathBuf> = tls.kafka.cert;
-    "Like `listener.client.tls.cert`, for the Kafka listener."
+    "Overrides `tls.cert` for the Kafka listener."
     "listener.kafka.tls.key": Option<PathBuf> = tls.kafka.key;
-    "Like `listener.client.tls.key`, for the Kafka listener."
+    "Overrides `tls.key` for the Kafka listener."
     "listener.kafka.tls.client_ca": Option<PathBuf> = tls.kafka.client_ca;
-    "Like `listener.client.tls.client_ca`, for the Kafka listener."
+    "Overrides `tls.client_ca` for the Kafka listener."
     "listener.kafka.tls.client_auth": ClientAuth = tls.kafka.client_auth;
-    "Like `listener.client.tls.client_auth`, for the Kafka listener."
+    "Overrides `tls.client_auth` for the Kafka listener."
     "listener.amqp.bind": Option<HostPort> = amqp.bind;
     "The address on which the broker serves [AMQP 0-9-1 clients](amqp.md). Without it, the AMQP listener is off."
     "listener.amqp.consumer_timeout": Option<Span> = amqp_consumer_timeout;
     "How long an AMQP consumer may keep a message without acking it, like RabbitMQ's `consumer_timeout`. The default is `30m`, and `0ms` means no limit. A queue's `x-consumer-timeout` overrides it. Celery needs more than its longest countdown. It also limits how long a transaction may hold a message uncommitted."
     "listener.amqp.tls.mode": TlsMode = amqp.tls.mode;
-    "Like `listener.client.tls.mode`, for the AMQP listener."
+    "Overrides `tls.mode` for the AMQP listener."
     "listener.amqp.tls.cert": Option<PathBuf> = amqp.tls.cert;
-    "Like `listener.client.tls.cert`, for the AMQP listener."
+    "Overrides `tls.cert` for the AMQP listener."
     "listener.amqp.tls.key": Option<PathBuf> = amqp.tls.key;
-    "Like `listener.client.tls.key`, for the AMQP listener."
+    "Overrides `tls.key` for the AMQP listener."
     "listener.amqp.tls.client_ca": Option<PathBuf> = amqp.tls.client_ca;
-    "Like `listener.client.tls.client_ca`, for the AMQP listener."
+    "Overrides `tls.client_ca` for the AMQP listener."
     "listener.amqp.tls.client_auth": ClientAuth = amqp.tls.client_auth;
-    "Like `listener.client.tls.client_auth`, for the AMQP listener."
+    "Overrides `tls.client_auth` for the AMQP listener."
     "listener.sqs.bind": Option<HostPort> = sqs.bind;
     "The address on which the broker serves [SQS clients](sqs.md). Without it, the SQS listener is off."
     "listener.sqs.tls.mode": TlsMode = sqs.tls.mode;
-    "Like `listener.client.tls.mode`, for the SQS listener."
+    "Overrides `tls.mode` for the SQS listener."
     "listener.sqs.tls.cert": Option<PathBuf> = sqs.tls.cert;
-    "Like `listener.client.tls.cert`, for the SQS listener."
+    "Overrides `tls.cert` for the SQS listener."
     "listener.sqs.tls.key": Option<PathBuf> = sqs.tls.key;
-    "Like `listener.client.tls.key`, for the SQS listener."
+    "Overrides `tls.key` for the SQS listener."
     "listener.sqs.tls.client_ca": Option<PathBuf> = sqs.tls.client_ca;
-    "Like `listener.client.tls.client_ca`, for the SQS listener."
+    "Overrides `tls.client_ca` for the SQS listener."
     "listener.sqs.tls.client_auth": ClientAuth = sqs.tls.client_auth;
-    "Like `listener.client.tls.client_auth`, for the SQS listener."
+    "Overrides `tls.client_auth` for the SQS listener."
     "listener.console.bind": Option<HostPort> = console.bind;
     "The address on which the broker serves the [web console](console.md) and its JSON API. Without it, the console is off."
     "listener.console.host": Option<String> = console_host;
     "The host name in the console's URL. While anonymous clients have access, the console answers only to this name, the host in `bind`, `localhost` and IP addresses."
     "listener.console.tls.mode": TlsMode = console.tls.mode;
-    "Like `listener.client.tls.mode`, for the console listener."
+    "Overrides `tls.mode` for the console listener."
     "listener.console.tls.cert": Option<PathBuf> = console.tls.cert;
-    "Like `listener.client.tls.cert`, for the console listener."
+    "Overrides `tls.cert` for the console listener."
     "listener.console.tls.key": Option<PathBuf> = console.tls.key;
-    "Like `listener.client.tls.key`, for the console listener."
+    "Overrides `tls.key` for the console listener."
     "listener.console.tls.client_ca": Option<PathBuf> = console.tls.client_ca;
-    "Like `listener.client.tls.client_ca`, for the console listener."
+    "Overrides `tls.client_ca` for the console listener."
     "listener.console.tls.client_auth": ClientAuth = console.tls.client_auth;
-    "Like `listener.client.tls.client_auth`, for the console listener."
+    "Overrides `tls.client_auth` for the console listener."
     "listener.registry.bind": Option<HostPort> = registry.bind;
     "The address on which the broker serves the [schema registry](schemas.md)'s REST API. Without it, the registry listener is off."
     "listener.registry.tls.mode": TlsMode = registry.tls.mode;
-    "Like `listener.client.tls.mode`, for the registry listener."
+    "Overrides `tls.mode` for the registry listener."
     "listener.registry.tls.cert": Option<PathBuf> = registry.tls.cert;
-    "Like `listener.client.tls.cert`, for the registry listener."
+    "Overrides `tls.cert` for the registry listener."
     "listener.registry.tls.key": Option<PathBuf> = registry.tls.key;
-    "Like `listener.client.tls.key`, for the registry listener."
+    "Overrides `tls.key` for the registry listener."
     "listener.registry.tls.client_ca": Option<PathBuf> = registry.tls.client_ca;
-    "Like `listener.client.tls.client_ca`, for the registry listener."
+    "Overrides `tls.client_ca` for the registry listener."
     "listener.registry.tls.client_auth": ClientAuth = registry.tls.client_auth;
-    "Like `listener.client.tls.client_auth`, for the registry listener."
+    "Overrides `tls.client_auth` for the registry listener."
     "security.authorization": AuthorizationMode = security.authorization;
     "With `off`, every client is anonymous and may do everything. With `enforce`, clients must authenticate and may do only what an [ACL](access-control.md) allows. `warn` is the step between: it checks the credentials that clients present, and records what `enforce` would deny."
     "security.admin_token_sha256": Vec<TokenHash> = security.admin_token_sha256;

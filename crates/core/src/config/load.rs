@@ -48,6 +48,7 @@ pub(super) fn load(
     if let Some(problem) = loading.tls_without_mode() {
         return Err(ConfigError { place, problem });
     }
+    loading.apply_tls_defaults();
     loading.config.check().map_err(|error| ConfigError { place, ..error })?;
     Ok(loading.config)
 }
@@ -61,10 +62,23 @@ impl Loading {
     /// Describes a `tls` section that has keys but no `mode`. The default mode is `off`, so the
     /// listener would serve plaintext to an operator who expects TLS.
     fn tls_without_mode(&self) -> Option<String> {
-        let sections = self.given.iter().filter_map(|key| key.split_once(".tls."));
-        let mut modes = sections.map(|(listener, _)| format!("{listener}.tls.mode"));
-        let missing = modes.find(|mode| !self.given.contains(&mode.as_str()))?;
+        let is_given = |key: &str| self.given.contains(&key);
+        let sections = self.given.iter().filter_map(|key| key.rsplit_once('.'));
+        let sections = sections.map(|(section, _)| section).filter(|it| it.ends_with("tls"));
+        let inherits = |section: &str| is_given("tls.mode") && section != "listener.internal.tls";
+        let mut modes =
+            sections.filter(|it| !inherits(it)).map(|section| format!("{section}.mode"));
+        let missing = modes.find(|mode| !is_given(mode))?;
         Some(format!("{missing} is missing: set it to require, or to off for plaintext"))
+    }
+
+    fn apply_tls_defaults(&mut self) {
+        let defaults = std::mem::take(&mut self.config.tls.defaults);
+        for (name, tls) in self.config.client_tls_mut() {
+            let is_set =
+                |key: &str| self.given.contains(&format!("listener.{name}.tls.{key}").as_str());
+            tls.inherit(&defaults, is_set);
+        }
     }
 
     fn read_file(&mut self, place: &str, text: &str) -> Result<(), ConfigError> {
@@ -115,7 +129,7 @@ impl Loading {
         // `TIDELOG_RAFT_`: it must be a typo. Other `TIDELOG_*` variables may be meant for the CLI.
         let of_a_section = KEYS
             .iter()
-            .filter_map(|key| key.name.split_once('.'))
+            .filter_map(|key| key.name.split_once('.').filter(|(section, _)| *section != "tls"))
             .any(|(section, _)| name.starts_with(&format!("TIDELOG_{}_", section.to_uppercase())));
         if of_a_section && !is_service_link(name) {
             return Err(wrong(

@@ -16,6 +16,7 @@ effective configuration. This page is generated from the code.
   1000) or `KiB`, `MiB`, `GiB`, `TiB` (powers of 1024): `1GB`, `1.5GiB`. Flags and topic configs use the same units.
 - A path may start with `~/`. The file is UTF-8 or UTF-16, and at most 16 MiB.
 - An unknown `TIDELOG_*` variable gets a warning. One in a known section, such as `TIDELOG_RAFT_*`, is an error.
+- The variables of `tls` start with `TIDELOG_LISTENER_TLS_`, because the command line reads `TIDELOG_TLS_*`.
 
 | key | type | default | allowed | description | variable |
 |---|---|---|---|---|---|
@@ -101,6 +102,8 @@ mod tests {
         flatten("", &config.print().parse().unwrap(), &mut fields);
         fields.sort();
         let mut keys: Vec<_> = KEYS.iter().map(|key| key.name.to_owned()).collect();
+        // The listeners' own sections are printed with these defaults filled in.
+        keys.retain(|key| !key.starts_with("tls."));
         keys.sort();
         assert_eq!(fields, keys);
     }

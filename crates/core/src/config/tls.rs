@@ -1,4 +1,4 @@
-//! The `tls` section of each listener.
+//! The `tls` section of each listener, and the top-level one that holds their defaults.
 
 use std::path::PathBuf;
 
@@ -19,6 +19,8 @@ pub struct TlsConfig {
     pub http: ListenerTls,
     /// The keys in `listener.kafka.tls`.
     pub kafka: ListenerTls,
+    /// The keys in `tls`. Loading moves them into the listeners' own sections.
+    pub(super) defaults: ListenerTls,
 }
 
 impl TlsConfig {
@@ -63,6 +65,25 @@ impl Default for ListenerTls {
 }
 
 impl ListenerTls {
+    /// Takes from `defaults` the keys that the listener's own section does not set.
+    pub(super) fn inherit(&mut self, defaults: &Self, is_set: impl Fn(&str) -> bool) {
+        if !is_set("mode") {
+            self.mode = defaults.mode;
+        }
+        // A certificate and its key belong together.
+        if !is_set("cert") && !is_set("key") {
+            self.cert.clone_from(&defaults.cert);
+            self.key.clone_from(&defaults.key);
+        }
+        if !is_set("client_auth") {
+            self.client_auth = defaults.client_auth;
+        }
+        let opts_out = is_set("client_auth") && self.client_auth.is_none();
+        if !is_set("client_ca") && !opts_out {
+            self.client_ca.clone_from(&defaults.client_ca);
+        }
+    }
+
     /// Describes the first key that is missing or would have no effect.
     pub(super) fn problem(&self, name: Endpoint) -> Option<String> {
         if self.mode == TlsMode::Off {
@@ -126,6 +147,7 @@ impl ClientAuth {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::config::{ConfigError, Settings};
 
     fn load(keys: &str) -> Result<Settings, ConfigError> {
@@ -155,13 +177,60 @@ mod tests {
         }
     }
 
+    const DEFAULTS: &str =
+        "TLS_MODE=require TLS_CERT=c TLS_KEY=k TLS_CLIENT_CA=a TLS_CLIENT_AUTH=optional";
+
+    #[test]
+    fn the_defaults_cover_every_client_listener_that_is_on() {
+        let names = ["KAFKA", "AMQP", "SQS", "CONSOLE", "REGISTRY"].into_iter().zip(1..);
+        let binds =
+            Vec::from_iter(names.map(|(name, port)| format!("{name}_BIND=127.0.0.1:{port}")));
+        let settings = load(&format!("{DEFAULTS} {}", binds.join(" "))).unwrap();
+        for (name, tls) in settings.all_tls() {
+            let is_covered = tls.mode == TlsMode::Require && *tls == settings.tls.client;
+            assert_eq!(is_covered, name != Endpoint::Internal, "{name}");
+        }
+        assert_eq!(load(DEFAULTS).unwrap().amqp.tls, ListenerTls::default());
+    }
+
+    #[test]
+    fn a_listener_overrides_the_defaults() {
+        let own = "HTTP_TLS_CLIENT_AUTH=none HTTP_TLS_CERT=hc HTTP_TLS_KEY=hk CLIENT_TLS_MODE=off";
+        let tls = load(&format!("{own} {DEFAULTS}")).unwrap().tls;
+        assert_eq!((tls.client.mode, tls.http.mode), (TlsMode::Off, TlsMode::Require));
+        assert_eq!((tls.http.key, tls.http.client_ca), (Some("hk".into()), None));
+        for (keys, expected) in [
+            (format!("{DEFAULTS} HTTP_TLS_CERT=hc"), "listener.http.tls.key is missing"),
+            (format!("{DEFAULTS} INTERNAL_TLS_CERT=c"), "listener.internal.tls.mode is missing"),
+            ("TLS_CERT=c TLS_KEY=k".to_owned(), "tls.mode is missing"),
+        ] {
+            let problem = load(&keys).unwrap_err().problem;
+            assert!(problem.starts_with(expected), "{problem}");
+        }
+    }
+
+    #[test]
+    fn the_variables_of_the_command_line_do_not_configure_the_broker() {
+        let variables = [
+            ("TIDELOG_BROKER_ID", "1"),
+            ("TIDELOG_DATA_DIR", "d"),
+            ("TIDELOG_INITIAL_BROKERS", "1@h:7171"),
+            ("TIDELOG_TLS_CA", "ca.pem"),
+            ("TIDELOG_TLS_CERT", "client.pem"),
+            ("TIDELOG_TLS_KEY", "client.key"),
+        ];
+        let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
+        assert_eq!(Settings::load(None, variables).unwrap().tls, TlsConfig::default());
+    }
+
     #[test]
     fn printed_settings_load_again() {
         let client =
             "CLIENT_TLS_MODE=prefer CLIENT_TLS_CERT=c CLIENT_TLS_KEY=k CLIENT_TLS_CLIENT_CA=a";
         let internal = client.replace("CLIENT_TLS", "INTERNAL_TLS");
         let settings =
-            load(&format!("{client} {internal} CLIENT_TLS_CLIENT_AUTH=optional")).unwrap();
+            load(&format!("{DEFAULTS} {client} {internal} CLIENT_TLS_CLIENT_AUTH=optional"))
+                .unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, settings.print()).unwrap();
         assert_eq!(Settings::load(Some(file.path()), std::iter::empty()), Ok(settings));

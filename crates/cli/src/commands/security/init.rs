@@ -14,7 +14,8 @@ pub(crate) struct InitArgs {
     /// Directory for the new files; nothing in it is overwritten
     dir: PathBuf,
     /// The 1, 3 or 5 brokers that form the cluster, comma-separated. PORT is the internal port;
-    /// ports start at 7071 (client), 7171 (internal), 8071 (HTTP) and 9092 (Kafka) on each host
+    /// ports start at 7071 (client), 7171 (internal), 8071 (HTTP), 9092 (Kafka), 5672 (AMQP), 9324
+    /// (SQS), 8080 (console) and 8081 (registry) on each host
     // `--brokers` is also an alias of the global `--bootstrap`. Using its id hides that option here.
     #[arg(
         id = "bootstrap",

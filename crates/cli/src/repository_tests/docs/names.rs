@@ -42,9 +42,8 @@ impl Known {
         let keys = first_column(&page.text);
         let mut variables: BTreeSet<String> =
             OTHER_VARIABLES.into_iter().map(str::to_owned).collect();
-        variables.extend(
-            keys.iter().map(|key| format!("TIDELOG_{}", key.replace('.', "_").to_uppercase())),
-        );
+        let rows = page.text.lines().filter(|line| line.starts_with("| `"));
+        variables.extend(rows.filter_map(|row| Some(row.rsplit('`').nth(1)?.to_owned())));
         collect_variables(&Cli::command(), &mut variables);
         variables.extend(crate::terminal::tls::VARIABLES.map(str::to_owned));
         variables.extend(crate::terminal::credentials::VARIABLES.map(str::to_owned));
