@@ -108,9 +108,10 @@ fn taken_ports_and_unusable_directories_fail() {
 async fn a_broker_that_runs_is_found_and_not_disturbed() {
     let stage = Stage::ready().await;
     let path = stage.dir().join("node1.toml");
-    let ended = doctor(path.to_str().unwrap());
-    failed(&ended, "lock", &["in use by pid"]);
-    failed(&ended, "listener client", &["in use"]);
+    let ended = doctor(path.to_str().unwrap()).succeeded();
+    for expected in ["note\tlock\t", "in use by pid", "note\tlistener client\t"] {
+        assert!(ended.stdout.contains(expected), "{ended:#?}");
+    }
     assert!(ended.stdout.contains("ok\tidentity\tbroker 1 of cluster "), "{ended:#?}");
     assert!(ended.stdout.contains("\tother brokers\t2 of 2 reachable"), "{ended:#?}");
     let bootstrap = stage.cluster.bootstrap().join(",");

@@ -2,10 +2,11 @@
 
 use super::{
     CONNECTION_WINDOW_BYTES, DECOMPRESSED_BYTES_MAX, DECOMPRESSIONS_MAX, HTTP_CONNECTIONS_MAX,
-    SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX, SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX,
-    SUBSCRIPTIONS_MAX, VALIDATIONS_MIN,
+    INTERNAL_CONNECTIONS_MAX, SMALL_BATCH_BYTES_MAX, SUBSCRIBE_BYTES_MAX,
+    SUBSCRIBE_CHUNK_BYTES_MIN, SUBSCRIPTION_CHUNKS_MAX, SUBSCRIPTIONS_MAX, VALIDATIONS_MIN,
 };
-use crate::config::Config;
+use crate::config::{Config, Settings, TlsMode};
+use crate::endpoint::Endpoint;
 use tidelog_log::cache::UNFLUSHED_BYTES_MAX;
 use tidelog_raft::COMPACT_DECOMPRESS_BYTES_MAX;
 
@@ -56,8 +57,28 @@ pub(super) const SUBSCRIPTIONS_BYTES: u64 = (SUBSCRIBE_BYTES_MAX
     + SUBSCRIPTIONS_MAX * SUBSCRIPTION_CHUNKS_MAX * SUBSCRIBE_CHUNK_BYTES_MIN)
     as u64;
 
-/// The maximum memory use of a broker with this configuration, in bytes, if topics keep the default
+/// The maximum memory use of a broker with these settings, in bytes, if topics keep the default
 /// `max.message.bytes`. Each hosted replica adds [`MEMORY_PER_REPLICA`].
+#[must_use]
+pub fn total_memory_bytes_max(settings: &Settings) -> u64 {
+    let amqp_transactions = settings.amqp.bind.as_ref().map(|_| settings.limits.receive_bytes.0);
+    memory_bytes_max(settings) + tls_bytes(settings) + amqp_transactions.unwrap_or_default()
+}
+
+/// The buffers of all TLS connections. The listeners for clients share `limits.connections`.
+fn tls_bytes(settings: &Settings) -> u64 {
+    let (mut clients, mut others) = (0, 0);
+    for (name, _) in settings.tls_of_listeners().filter(|(_, tls)| tls.mode != TlsMode::Off) {
+        match name {
+            Endpoint::Internal => others += INTERNAL_CONNECTIONS_MAX,
+            Endpoint::Http => others += HTTP_CONNECTIONS_MAX,
+            _ => clients = settings.limits.connections as usize,
+        }
+    }
+    ((clients + others) * tidelog_tls::CONNECTION_BYTES) as u64
+}
+
+/// Like [`total_memory_bytes_max`], for a broker without TLS and without an AMQP listener.
 #[must_use]
 pub fn memory_bytes_max(config: &Config) -> u64 {
     let limits = &config.limits;

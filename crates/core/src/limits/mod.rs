@@ -16,7 +16,7 @@ pub use backoff::Backoff;
 pub use deprecated::*;
 pub use memory::{
     MEMORY_PER_REPLICA, OPEN_FILES_PER_REPLICA, connections_max, log_files_max, memory_bytes_max,
-    open_files_max, validations_max,
+    open_files_max, total_memory_bytes_max, validations_max,
 };
 pub use reference::reference;
 

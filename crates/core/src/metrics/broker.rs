@@ -36,9 +36,7 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.one(&m::CALLS, c.calls.value());
     page.one(&m::RECEIVE_BYTES, core.receive_budget().used());
     let replicas = core.running().map_or(0, |cluster| cluster.hosted.all().len() as u64);
-    let most = limits::memory_bytes_max(&core.config)
-        + core.tls.memory_bytes_max(core.config.limits.connections)
-        + replicas * limits::MEMORY_PER_REPLICA;
+    let most = limits::total_memory_bytes_max(&core.config) + replicas * limits::MEMORY_PER_REPLICA;
     page.one(&m::MEMORY_MAX, most);
     page.one(&m::DISK_FREE_MIN_BYTES, core.config.storage.free_min.bytes());
     page.histogram(&m::FDATASYNC_SECONDS, &core.env.syncs);

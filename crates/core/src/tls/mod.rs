@@ -20,7 +20,7 @@ use self::connector::TlsConnector;
 pub use self::listener::{Negotiated, TlsListener};
 use self::revocation::Revocations;
 use crate::config::{Settings, TlsMode};
-use crate::{Endpoint, Environment, StartError, limits};
+use crate::{Endpoint, Environment, StartError};
 
 /// The verified certificate of a connection's client, if it sent one. The gRPC front end attaches
 /// this to every request of the connection.
@@ -80,29 +80,6 @@ impl Tls {
 
     pub(crate) fn listeners(&self) -> impl Iterator<Item = &TlsListener> {
         self.listeners.iter().map(AsRef::as_ref)
-    }
-
-    /// The most memory that TLS adds, in bytes. The listeners for clients share `clients`
-    /// connections.
-    pub(crate) fn memory_bytes_max(&self, clients: u32) -> u64 {
-        let shares = [
-            (
-                &[
-                    Endpoint::Client,
-                    Endpoint::Kafka,
-                    Endpoint::Amqp,
-                    Endpoint::Sqs,
-                    Endpoint::Console,
-                    Endpoint::Registry,
-                ][..],
-                clients as usize,
-            ),
-            (&[Endpoint::Internal], limits::INTERNAL_CONNECTIONS_MAX),
-            (&[Endpoint::Http], limits::HTTP_CONNECTIONS_MAX),
-        ];
-        let uses_tls = |names: &[Endpoint]| self.listeners().any(|it| names.contains(&it.name()));
-        let connections = shares.into_iter().filter(|(names, _)| uses_tls(names)).map(|it| it.1);
-        (connections.sum::<usize>() * tidelog_tls::CONNECTION_BYTES) as u64
     }
 
     /// Reads the certificate files again at a fixed interval. Never completes.

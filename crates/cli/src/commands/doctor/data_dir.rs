@@ -1,4 +1,4 @@
-//! Checks that the data directory is writable, is not locked, and belongs to this broker.
+//! Checks that the data directory is writable, belongs to this broker, and is not locked by another.
 
 use std::fs;
 use std::io;
@@ -21,6 +21,8 @@ pub(super) struct Probe {
     path: PathBuf,
     /// The directories that were created, outermost first.
     made: Vec<PathBuf>,
+    /// Whether the configured broker is running in the directory.
+    pub(super) is_running: bool,
 }
 
 impl Probe {
@@ -28,7 +30,7 @@ impl Probe {
     pub(super) fn begin(path: &Path) -> io::Result<Self> {
         let missing =
             path.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists());
-        let mut probe = Self { path: path.to_owned(), made: Vec::new() };
+        let mut probe = Self { path: path.to_owned(), made: Vec::new(), is_running: false };
         let missing: Vec<PathBuf> = missing.map(Path::to_owned).collect();
         for dir in missing.into_iter().rev() {
             fs::create_dir(&dir)?;
@@ -66,14 +68,16 @@ impl Drop for Probe {
 
 /// Checks the data directory, and returns a handle to it if it is writable.
 pub(super) fn inspect(path: &Path, broker: Option<BrokerId>) -> (Vec<Finding>, Option<Probe>) {
-    let probe = match Probe::begin(path).and_then(|probe| probe.file().map(|_| probe)) {
+    let mut probe = match Probe::begin(path).and_then(|probe| probe.file().map(|_| probe)) {
         Ok(probe) => probe,
         Err(error) => return (vec![judge(path, Err(&error))], None),
     };
+    let (lock, identity) = (DataLock::check(path), Identity::read(&OsDisk, path, broker));
+    probe.is_running = matches!((&lock, &identity), (Err(LockError::InUse { .. }), Ok(Some(_))));
     let findings = vec![
         judge(path, Ok(probe.is_new())),
-        judge_lock(DataLock::check(path)),
-        judge_identity(Identity::read(&OsDisk, path, broker)),
+        judge_lock(lock, probe.is_running),
+        judge_identity(identity),
     ];
     (findings, Some(probe))
 }
@@ -93,9 +97,14 @@ fn judge(path: &Path, seen: Result<bool, &io::Error>) -> Finding {
     }
 }
 
-fn judge_lock(seen: Result<(), LockError>) -> Finding {
+fn judge_lock(seen: Result<(), LockError>, is_running: bool) -> Finding {
     match seen {
         Ok(()) => Finding::ok(LOCK, "no broker is using the data directory"),
+        Err(error) if is_running => Finding::note(
+            LOCK,
+            chain(&error),
+            "this broker is running: restart it to apply changes",
+        ),
         Err(error @ LockError::InUse { .. }) => {
             Finding::fail(LOCK, chain(&error), "stop that process, or choose another data_dir")
         }

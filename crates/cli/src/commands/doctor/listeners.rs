@@ -43,8 +43,8 @@ pub(super) fn enabled(config: &Settings) -> Vec<Listener<'_>> {
     required.into_iter().chain(kafka).collect()
 }
 
-/// Binds each listener's address and releases it again.
-pub(super) fn inspect(config: &Settings) -> Vec<Finding> {
+/// Binds each listener's address and releases it again. A broker that `is_running` holds its own.
+pub(super) fn inspect(config: &Settings, is_running: bool) -> Vec<Finding> {
     // Hold all sockets at once, to detect two listeners that are configured with the same port.
     let mut sockets = Vec::new();
     let mut findings = Vec::new();
@@ -60,7 +60,14 @@ pub(super) fn inspect(config: &Settings) -> Vec<Finding> {
         others.into_iter().filter_map(|(name, check, it)| Some((name, check, it.bind.as_ref()?)));
     for (name, bind_check, bind) in advertised.chain(others) {
         let bound = TcpListener::bind((bind.host.as_str(), bind.port));
-        findings.push(judge(name, bind_check, bind, bound.as_ref().map(drop)));
+        findings.push(match &bound {
+            Err(error) if is_running && error.kind() == io::ErrorKind::AddrInUse => Finding::note(
+                bind_check,
+                format!("{bind} is in use, probably by the running broker"),
+                "if this listener is new, check with `ss -ltnp` that no other process has the port",
+            ),
+            bound => judge(name, bind_check, bind, bound.as_ref().map(drop)),
+        });
         sockets.push(bound);
     }
     if config.kafka.bind.is_none() {
@@ -104,17 +111,17 @@ mod tests {
 
     #[test]
     fn free_addresses_are_bound_and_let_go() {
-        let found = inspect(&config());
+        let found = inspect(&config(), false);
         assert!(found.iter().all(|finding| finding.level == Level::Ok), "{found:?}");
     }
 
     #[test]
     fn the_kafka_listener_is_bound_only_if_it_is_on() {
         let mut config = config();
-        assert!(inspect(&config)[3].seen.starts_with("off"));
+        assert!(inspect(&config, false)[3].seen.starts_with("off"));
         let taken = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         config.kafka.bind = Some(taken.local_addr().unwrap().to_string().parse().unwrap());
-        let found = inspect(&config);
+        let found = inspect(&config, false);
         assert_eq!((found.len(), found[3].level), (4, Level::Fail), "{found:?}");
         assert!(found[3].advice.as_ref().unwrap().ends_with("change listener.kafka.bind"));
     }
@@ -126,7 +133,7 @@ mod tests {
         config.listener.http.bind.port = taken.local_addr().unwrap().port();
         // This address is reserved for documentation (RFC 5737), so no machine has it.
         config.listener.internal.bind.host = "192.0.2.1".to_owned();
-        let found = inspect(&config);
+        let found = inspect(&config, false);
         let levels: Vec<Level> = found.iter().map(|finding| finding.level).collect();
         assert_eq!(levels, [Level::Ok, Level::Fail, Level::Fail, Level::Ok], "{found:?}");
         assert!(found[1].advice.as_ref().unwrap().ends_with("change listener.internal.bind"));

@@ -2,8 +2,8 @@
 //!
 //! Each module inspects one part of the machine, and a pure `judge` function turns the result into
 //! a [`Finding`](finding::Finding), which is one line of the report. The checks leave no files
-//! behind and do not disturb a running broker. They only report that its data directory is locked
-//! and its ports are in use.
+//! behind and do not disturb a running broker. Its lock and its ports are no failure, so that an
+//! operator can check an edited configuration before a restart.
 
 mod addresses;
 mod certificates;
@@ -83,9 +83,9 @@ async fn inspect(config: &Settings) -> Vec<Finding> {
         findings.extend(file_system::inspect(probe.path(), config.storage.free_min.0));
         findings.push(disk::inspect(probe.file()));
     }
-    drop(probe);
+    let is_running = probe.is_some_and(|probe| probe.is_running);
     findings.extend(certificates::inspect(config));
-    findings.extend(listeners::inspect(config));
+    findings.extend(listeners::inspect(config, is_running));
     findings.extend(exposure::inspect(config));
     findings.extend(addresses::inspect(config).await);
     findings.push(peers::inspect(config).await);

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
-use tidelog_broker::Config;
-use tidelog_broker::limits::{MEMORY_PER_REPLICA, memory_bytes_max, open_files_max};
+use tidelog_broker::Settings;
+use tidelog_broker::limits::{MEMORY_PER_REPLICA, open_files_max, total_memory_bytes_max};
 
 use super::finding::{Finding, size};
 
@@ -17,14 +17,14 @@ const MEMORY: &str = "memory";
 const REPLICAS: u64 = 1_000;
 
 /// Checks the open file limit and the available memory.
-pub(super) fn inspect(config: &Config) -> [Finding; 2] {
+pub(super) fn inspect(config: &Settings) -> [Finding; 2] {
     // The broker raises its soft limit to the hard limit at startup.
     let files = getrlimit(Resource::Nofile).maximum;
     let memory = memory_of(
         &fs::read_to_string("/proc/meminfo").unwrap_or_default(),
         &cgroup_limits(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default()),
     );
-    let memory_max = memory_bytes_max(config) + REPLICAS * MEMORY_PER_REPLICA;
+    let memory_max = total_memory_bytes_max(config) + REPLICAS * MEMORY_PER_REPLICA;
     [
         judge_files(files, open_files_max(config, REPLICAS), config.limits.connections),
         judge_memory(memory, memory_max),
@@ -127,11 +127,13 @@ mod tests {
 
     #[test]
     fn larger_limits_want_more() {
-        let mut config = Config::default();
-        let wanted = |config: &Config| inspect(config).map(|finding| finding.seen);
+        let mut config = Settings::default();
+        let wanted = |config: &Settings| inspect(config).map(|finding| finding.seen);
         let before = wanted(&config);
         config.limits.connections *= 2;
         let after = wanted(&config);
         assert!(before[0] != after[0] && before[1] != after[1], "{before:?} {after:?}");
+        config.tls.internal.mode = tidelog_broker::config::TlsMode::Require;
+        assert_ne!(wanted(&config)[1], after[1]);
     }
 }

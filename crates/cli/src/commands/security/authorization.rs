@@ -29,7 +29,7 @@ const DENIAL_COLUMNS: &[Column] = &[
 pub(super) struct Authorization {
     #[serde(skip)]
     broker: u32,
-    /// Whether the broker's internal listener allows `enforce`.
+    /// Whether the broker's internal listener allows `enforce`, now or after its next step.
     #[serde(skip)]
     can_enforce: bool,
     mode: Option<String>,
@@ -87,7 +87,7 @@ impl Authorization {
             _ if !self.is_known() => Some(format!("the state of broker {id} is unknown")),
             _ if mode != "enforce" => None,
             _ if !self.can_enforce => {
-                Some(format!("the internal listener of broker {id} does not require TLS"))
+                Some(format!("the internal listener of broker {id} does not prefer TLS yet"))
             }
             0 => None,
             count => {

@@ -92,13 +92,7 @@ pub(super) async fn run(globals: &Globals, args: &StatusArgs) -> Result<ExitCode
         let (brokers, next) = (authorizations(&status.brokers), status.next_authorization.as_ref());
         authorization::describe(status.page(uses_tls), &brokers, next)
     })?;
-    let is_safe = status
-        .brokers
-        .iter()
-        .all(|broker| broker.problem.is_none() && broker.authorization.is_known())
-        && status.next_authorization.iter().all(|next| next.safe)
-        && status.next_steps.iter().all(|step| step.safe);
-    Ok(if is_safe { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
+    Ok(if status.is_safe() { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
 }
 
 fn authorizations(brokers: &[BrokerStatus]) -> Vec<&Authorization> {
@@ -115,7 +109,9 @@ async fn ask(client: &Client, broker: &BrokerDescription) -> Result<BrokerStatus
         Err(error) if error.is_access_denied() => return Err(error.into()),
         Err(error) => (Vec::new(), Some(error.to_string())),
     };
-    let can_enforce = listeners.iter().any(|it| it.listener == "internal" && it.mode == "require")
+    // From `prefer`, one restart sets both `require` and `enforce`.
+    let is_ready = |it: &ListenerTls| ["prefer", "require"].contains(&it.mode.as_str());
+    let can_enforce = listeners.iter().any(|it| it.listener == "internal" && is_ready(it))
         || broker.listeners.iter().any(|it| it.name == "internal" && is_loopback(&it.host));
     let described = client.security().describe_at(&broker.address).await;
     let authorization = Authorization::new(broker.id.0, can_enforce, described);
@@ -189,6 +185,17 @@ impl From<ListenerTls> for ListenerStatus {
 }
 
 impl Status {
+    /// Whether the next restart is safe.
+    fn is_safe(&self) -> bool {
+        let is_known = |it: &BrokerStatus| it.problem.is_none() && it.authorization.is_known();
+        // Until the brokers connect with TLS, `enforce` belongs to a later restart.
+        let prefers_next = |step: &NextStep| (step.listener, step.mode) == ("internal", "prefer");
+        self.brokers.iter().all(is_known)
+            && self.next_steps.iter().all(|step| step.safe)
+            && (self.next_authorization.iter().all(|next| next.safe)
+                || self.next_steps.iter().any(prefers_next))
+    }
+
     fn page(&self, uses_tls: bool) -> Page {
         let mut page = Page::new().table(COLUMNS, self.brokers.iter().flat_map(BrokerStatus::rows));
         for NextStep { listener, mode, safe, obstacles } in &self.next_steps {
@@ -202,6 +209,12 @@ impl Status {
             page = match (*listener, *mode) {
                 ("client", "require") if !uses_tls => {
                     page.sentence("this command's own connections count too: run it with --tls")
+                }
+                ("internal", "prefer") => {
+                    page.sentence("security.authorization = enforce can follow only after this step")
+                }
+                ("internal", "require") => {
+                    page.sentence("security.authorization = enforce needs this, in the same restart or an earlier one")
                 }
                 ("http", "require") => {
                     page.sentence("probes and scrapers connect only briefly: check them yourself")
