@@ -1,5 +1,5 @@
 # The image for the broker and the command-line tool. `build-image` prepares the build context:
-# root.tar holds the binary, its shared libraries, the user and /var/lib/tidelog.
+# root.tar holds the binary, its shared libraries, the public CAs, the user and /var/lib/tidelog.
 FROM scratch
 
 # ADD unpacks the archive and keeps its owners and modes, which COPY would not.
@@ -18,18 +18,19 @@ USER 10001:10001
 # The broker listens on all interfaces, so the caller must set TIDELOG_LISTENER_CLIENT_ADVERTISED
 # and TIDELOG_LISTENER_HTTP_ADVERTISED. The Kafka listener is off until the caller sets
 # TIDELOG_LISTENER_KAFKA_BIND: a wildcard default would stop every broker that lacks
-# TIDELOG_LISTENER_KAFKA_ADVERTISED from starting.
+# TIDELOG_LISTENER_KAFKA_ADVERTISED from starting. The AMQP, SQS, console and registry listeners are
+# off too, until the caller sets their addresses.
 #
-# The image holds no certificates. The caller mounts them and passes secure.env. Without that, the
-# broker warns that it is open to anyone, and refuses to start a Kafka listener beyond loopback
-# unless TIDELOG_SECURITY_INSECURE is true.
+# The image holds no certificates of its own. The caller mounts them and passes secure.env. Without
+# that, the broker warns that it is open to anyone, and refuses to start one of those five listeners
+# beyond loopback unless TIDELOG_SECURITY_INSECURE is true.
 ENV TIDELOG_DATA_DIR=/var/lib/tidelog \
     TIDELOG_LISTENER_CLIENT_BIND=0.0.0.0:7071 \
     TIDELOG_LISTENER_INTERNAL_BIND=0.0.0.0:7171 \
     TIDELOG_LISTENER_HTTP_BIND=0.0.0.0:8071
 
-# The client, internal, HTTP and Kafka listeners.
-EXPOSE 7071 7171 8071 9092
+# The client, internal, HTTP, Kafka, AMQP, SQS, console and registry listeners.
+EXPOSE 7071 7171 8071 9092 5672 9324 8080 8081
 VOLUME /var/lib/tidelog
 
 # The broker takes up to 10 s (--stop-timeout) to transfer its leaderships. Give `docker stop` a

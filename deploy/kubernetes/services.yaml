@@ -31,3 +31,6 @@ spec:
     - {name: client, port: 7071, targetPort: client}
     - {name: kafka, port: 9092, targetPort: kafka}
     - {name: internal, port: 7171, targetPort: internal}
+    - {name: amqp, port: 5672, targetPort: amqp}
+    - {name: sqs, port: 9324, targetPort: sqs}
+    - {name: registry, port: 8081, targetPort: registry}

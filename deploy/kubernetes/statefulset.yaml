@@ -101,7 +101,15 @@ spec:
               value: 0.0.0.0:8071
             - name: TIDELOG_LISTENER_HTTP_ADVERTISED
               value: $(POD_NAME).tidelog-brokers.$(POD_NAMESPACE).svc:8071
-            # The mode of all four listeners. To secure a running cluster, patch this variable and
+            - name: TIDELOG_LISTENER_AMQP_BIND
+              value: 0.0.0.0:5672
+            - name: TIDELOG_LISTENER_SQS_BIND
+              value: 0.0.0.0:9324
+            - name: TIDELOG_LISTENER_CONSOLE_BIND
+              value: 0.0.0.0:8080
+            - name: TIDELOG_LISTENER_REGISTRY_BIND
+              value: 0.0.0.0:8081
+            # The mode of all eight listeners. To secure a running cluster, patch this variable and
             # the next one step by step: see docs/deploy/kubernetes.md.
             - name: TLS_MODE
               value: require
@@ -116,35 +124,16 @@ spec:
             # The Secret holds the files of every broker. This prefix selects the pod's own.
             - name: OWN_FILES
               value: /etc/tidelog/tls/broker-$(TIDELOG_BROKER_ID)
-            - name: TIDELOG_LISTENER_CLIENT_TLS_MODE
+            # These five apply to every listener but the internal one.
+            - name: TIDELOG_LISTENER_TLS_MODE
               value: $(TLS_MODE)
-            - name: TIDELOG_LISTENER_CLIENT_TLS_CERT
+            - name: TIDELOG_LISTENER_TLS_CERT
               value: $(OWN_FILES).server.pem
-            - name: TIDELOG_LISTENER_CLIENT_TLS_KEY
+            - name: TIDELOG_LISTENER_TLS_KEY
               value: $(OWN_FILES).server.key
-            - name: TIDELOG_LISTENER_CLIENT_TLS_CLIENT_CA
+            - name: TIDELOG_LISTENER_TLS_CLIENT_CA
               value: /etc/tidelog/tls/clients-ca.pem
-            - name: TIDELOG_LISTENER_CLIENT_TLS_CLIENT_AUTH
-              value: optional
-            - name: TIDELOG_LISTENER_KAFKA_TLS_MODE
-              value: $(TLS_MODE)
-            - name: TIDELOG_LISTENER_KAFKA_TLS_CERT
-              value: $(OWN_FILES).server.pem
-            - name: TIDELOG_LISTENER_KAFKA_TLS_KEY
-              value: $(OWN_FILES).server.key
-            - name: TIDELOG_LISTENER_KAFKA_TLS_CLIENT_CA
-              value: /etc/tidelog/tls/clients-ca.pem
-            - name: TIDELOG_LISTENER_KAFKA_TLS_CLIENT_AUTH
-              value: optional
-            - name: TIDELOG_LISTENER_HTTP_TLS_MODE
-              value: $(TLS_MODE)
-            - name: TIDELOG_LISTENER_HTTP_TLS_CERT
-              value: $(OWN_FILES).server.pem
-            - name: TIDELOG_LISTENER_HTTP_TLS_KEY
-              value: $(OWN_FILES).server.key
-            - name: TIDELOG_LISTENER_HTTP_TLS_CLIENT_CA
-              value: /etc/tidelog/tls/clients-ca.pem
-            - name: TIDELOG_LISTENER_HTTP_TLS_CLIENT_AUTH
+            - name: TIDELOG_LISTENER_TLS_CLIENT_AUTH
               value: optional
             - name: TIDELOG_LISTENER_INTERNAL_TLS_MODE
               value: $(TLS_MODE)
@@ -168,6 +157,10 @@ spec:
             - {name: kafka, containerPort: 9092}
             - {name: internal, containerPort: 7171}
             - {name: http, containerPort: 8071}
+            - {name: amqp, containerPort: 5672}
+            - {name: sqs, containerPort: 9324}
+            - {name: console, containerPort: 8080}
+            - {name: registry, containerPort: 8081}
           # The probes need no credentials, and the kubelet does not verify the certificate.
           # Allows ten minutes for startup, since recovering a large log takes time.
           startupProbe:
@@ -195,11 +188,11 @@ spec:
               # It fails immediately unless User:CN=monitor has Describe on Cluster.
               exec:
                 command: ["/usr/bin/tidelog", "cluster", "can-stop", "--wait", "10m"]
-          # A broker uses at most 3584 MiB with the default limits, plus 1 MiB per replica
+          # A broker uses at most 4620 MiB with the default limits, plus 1 MiB per replica
           # (docs/limits.md). The request equals the limit, so the node reserves all of it.
           resources:
-            requests: {cpu: "1", memory: 4Gi}
-            limits: {memory: 4Gi}
+            requests: {cpu: "1", memory: 6Gi}
+            limits: {memory: 6Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,25 +1,54 @@
-//! The memory figures in the deployment pages are the ones that the broker computes.
+//! The memory figures in the deployment pages are the ones that the broker computes, and the shipped
+//! limits leave room for them.
 
-use tidelog_broker::config::Config;
-use tidelog_broker::limits::memory_bytes_max;
+use tidelog_broker::Settings;
+use tidelog_broker::config::TlsMode;
+use tidelog_broker::limits::{MEMORY_PER_REPLICA, memory_bytes_max, total_memory_bytes_max};
 
 use super::pages::Page;
 
-fn mebibytes(connections: Option<u32>) -> u64 {
-    let mut config = Config::default();
-    config.limits.connections = connections.unwrap_or(config.limits.connections);
-    memory_bytes_max(&config) >> 20
+/// A broker as the files in `deploy/` configure it.
+fn deployed(connections: u32) -> Settings {
+    let mut settings = Settings::default();
+    settings.limits.connections = connections;
+    settings.amqp.bind = Some("127.0.0.1:5672".parse().unwrap());
+    let tls = &mut settings.tls;
+    for listener in [&mut tls.client, &mut tls.internal, &mut tls.http] {
+        listener.mode = TlsMode::Require;
+    }
+    settings
+}
+
+fn mebibytes(connections: u32) -> u64 {
+    total_memory_bytes_max(&deployed(connections)) >> 20
+}
+
+fn row(connections: u32) -> String {
+    let plain = memory_bytes_max(&deployed(connections)) >> 20;
+    format!("| {connections} | {} | {plain} |", mebibytes(connections))
+}
+
+/// The bound with 1,000 replicas, which `doctor` checks, rounded up.
+fn gibibytes(connections: u32) -> u64 {
+    (total_memory_bytes_max(&deployed(connections)) + 1_000 * MEMORY_PER_REPLICA).div_ceil(1 << 30)
 }
 
 #[test]
-fn the_deployment_pages_state_the_computed_memory_bound() {
-    let default = mebibytes(None);
+fn the_deployments_state_the_computed_memory_bound_and_allow_for_it() {
+    let default = Settings::default().limits.connections;
+    let with_defaults = format!("{} MiB with the default limits", mebibytes(default));
     for (path, expected) in [
-        ("docs/deploy/README.md", format!("| the defaults, without replicas | {default} |")),
-        ("docs/deploy/README.md", format!("= 256` | {} |", mebibytes(Some(256)))),
-        ("docs/deploy/README.md", format!("= 128` | {} |", mebibytes(Some(128)))),
-        ("docs/deploy/kubernetes.md", format!("{default} MiB with the default limits")),
-        ("deploy/kubernetes/statefulset.yaml", format!("{default} MiB with the default limits")),
+        ("docs/deploy/README.md", row(default)),
+        ("docs/deploy/README.md", row(256)),
+        ("docs/deploy/README.md", row(128)),
+        ("docs/deploy/kubernetes.md", with_defaults.clone()),
+        ("deploy/kubernetes/statefulset.yaml", with_defaults),
+        (
+            "deploy/kubernetes/statefulset.yaml",
+            format!("limits: {{memory: {}Gi}}", gibibytes(default)),
+        ),
+        ("deploy/docker/brokers.yaml", format!("{} MiB with 128 connections", mebibytes(128))),
+        ("deploy/docker/brokers.yaml", format!("mem_limit: {}g", gibibytes(128))),
     ] {
         let page = Page::read(path).expect(path);
         assert!(page.text.contains(&expected), "{path} must say {expected:?}");
