@@ -142,7 +142,8 @@ def test_a_due_record_does_not_overtake_the_backlog_of_its_priority(operator, na
     send(operator, name, 0, *"abcd")
     send(operator, name, 0, "due 1", "due 2", "due 3", "--delay", "1ms")
     wait_until(lambda: operator.counts(name)["ready_min"] == 7, "the due time")
-    assert operator.take(name, 7) == [*"abcd", "due 1", "due 2", "due 3"]
+    taken = [value for _ in range(7) for value in operator.take(name, 1)]
+    assert taken == [*"abcd", "due 1", "due 2", "due 3"]
 
 
 def test_a_due_record_is_not_evicted_before_older_ones(operator, channel, name):
