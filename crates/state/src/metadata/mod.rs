@@ -66,6 +66,7 @@ mod outcome;
 mod placement;
 mod plan;
 mod queues;
+mod racks;
 mod registry;
 mod schemas;
 mod security;
@@ -94,7 +95,7 @@ pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
 pub use placement::place;
 pub use plan::{
     Load, Plan, PlanInputs, RebuildForecast, change_replication_factor, evacuate, forecast_rebuild,
-    rebalance, widen,
+    rebalance, respread, widen,
 };
 pub use queues::{
     BINDINGS_MAX, Binding, Destination, EXCHANGES_MAX, Exchange, ExchangeKind, HeaderMatch, Hop,

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidelog_types::{BrokerId, NodeId, RaftGroupId, TopicId};
 
 pub use forecast::{RebuildForecast, forecast_rebuild};
-pub use rebalance::rebalance;
+pub use rebalance::{rebalance, respread};
 pub use replication_factor::change_replication_factor;
 
 use super::{Broker, Machine, PartitionMove};

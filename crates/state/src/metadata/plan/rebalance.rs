@@ -27,21 +27,39 @@ pub fn rebalance(machine: &Machine, inputs: PlanInputs<'_>) -> Plan {
     planner.plan()
 }
 
+/// Plans only the first goal of [`rebalance`], and only for the partitions that would not survive the
+/// loss of a rack. Skips a partition with a replica on a broker outside `inputs.takers`.
+#[must_use]
+pub fn respread(machine: &Machine, inputs: PlanInputs<'_>) -> Plan {
+    let mut planner = Planner::new(machine, inputs);
+    for at in 0..planner.placements.len() {
+        let replicas = &planner.placements[at].replicas;
+        if planner.can_move(1)
+            && replicas.iter().all(|id| inputs.takers.contains(id))
+            && machine.essential_rack(replicas.iter().copied()).is_some()
+        {
+            planner.spread(at);
+        }
+    }
+    planner.plan()
+}
+
 impl Planner<'_> {
-    /// Moves replicas from racks with several replicas of a partition to racks with fewer.
     fn spread_over_racks(&mut self) {
         for at in 0..self.placements.len() {
-            if !self.can_move(1) {
-                return;
+            if self.can_move(1) {
+                self.spread(at);
             }
-            for old in self.placements[at].replicas.clone() {
-                let in_rack = self.in_rack_of(at, old, Some(old));
-                let Some(new) = self.best_for(at, Some(old)).filter(|_| in_rack > 0) else {
-                    continue;
-                };
-                if self.in_rack_of(at, new, Some(old)) < in_rack {
-                    self.relocate(at, old, new);
-                }
+        }
+    }
+
+    /// Moves a partition's replicas from racks with several of them to racks with fewer.
+    fn spread(&mut self, at: usize) {
+        for old in self.placements[at].replicas.clone() {
+            let in_rack = self.in_rack_of(at, old, Some(old));
+            let Some(new) = self.best_for(at, Some(old)).filter(|_| in_rack > 0) else { continue };
+            if self.in_rack_of(at, new, Some(old)) < in_rack {
+                self.relocate(at, old, new);
             }
         }
     }
