@@ -9,7 +9,8 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tidelog_core::auth::{AllowAll, Authorizer};
 use tidelog_core::config::{Config, HostPort, ListenerConfig, Settings};
 use tidelog_core::{
-    Core, DataDir, Endpoint, Environment, Listener, ListenerName, RunError, StartError, Tls, limits,
+    Core, DataDir, Endpoint, Environment, Listener, ListenerId, ListenerName, RunError, StartError,
+    Tls, limits,
 };
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{Semaphore, watch};
@@ -126,18 +127,18 @@ impl Broker {
         let client = bind(&config, &env, ListenerName::Client, &mut addresses).await?;
         let internal = bind(&config, &env, ListenerName::Internal, &mut addresses).await?;
         let monitoring = bind(&config, &env, ListenerName::Http, &mut addresses).await?;
-        let optional = bind_optional(&config, &env, &mut addresses).await?;
+        let mut optional = bind_optional(&config, &env, &mut addresses).await?;
+        optional.extend(bind_networks(&config, &env).await?);
 
-        let accept = |name, listener, permits| Acceptor::new(name, listener, permits, &tls);
+        let accept = |id, listener, permits| Acceptor::new(id, listener, permits, &config, &tls);
         let (clients, limit) = (client_permits(&config), |max| Arc::new(Semaphore::new(max)));
-        let client = accept(Endpoint::Client, client, Arc::clone(&clients));
-        let optional =
-            optional.into_iter().map(|(name, it)| (name, accept(name, it, Arc::clone(&clients))));
+        let client = accept(Endpoint::Client.into(), client, Arc::clone(&clients));
+        let optional = optional.into_iter().map(|(id, it)| accept(id, it, Arc::clone(&clients)));
         let optional: Vec<_> = optional.collect();
         let internal =
-            accept(Endpoint::Internal, internal, limit(limits::INTERNAL_CONNECTIONS_MAX));
+            accept(Endpoint::Internal.into(), internal, limit(limits::INTERNAL_CONNECTIONS_MAX));
         let mut monitoring =
-            accept(Endpoint::Http, monitoring, limit(limits::HTTP_CONNECTIONS_MAX));
+            accept(Endpoint::Http.into(), monitoring, limit(limits::HTTP_CONNECTIONS_MAX));
         // Ask the cluster for a broker id only after all local checks have passed, so that a failed
         // start does not waste an id.
         let core = tokio::select! {
@@ -153,8 +154,8 @@ impl Broker {
 
         let mut listeners = JoinSet::new();
         listeners.spawn(grpc::serve_clients(&core, client));
-        for (name, acceptor) in optional {
-            listeners.spawn(serve_optional(Arc::clone(&core), name, acceptor));
+        for acceptor in optional {
+            listeners.spawn(serve_optional(Arc::clone(&core), acceptor));
         }
         listeners.spawn(grpc::serve_peers(&core, internal));
         let monitored = Some(Arc::clone(&core));
@@ -173,7 +174,7 @@ impl Broker {
         Ok(Self { core, addresses, main_task, listeners, ended, _data_dir: data_dir })
     }
 
-    /// The broker's addresses, by listener name.
+    /// The broker's addresses on the default network, by listener name.
     #[must_use]
     pub const fn addresses(&self) -> &BTreeMap<&'static str, ListenerAddress> {
         &self.addresses
@@ -297,7 +298,7 @@ async fn bind_optional(
     config: &Settings,
     env: &Environment,
     addresses: &mut BTreeMap<&'static str, ListenerAddress>,
-) -> Result<Vec<(Endpoint, Box<dyn Listener>)>, StartError> {
+) -> Result<Vec<(ListenerId, Box<dyn Listener>)>, StartError> {
     let mut listeners = Vec::new();
     for (endpoint, listener) in config.optional_listeners() {
         let Some(ListenerConfig { bind, advertised }) = listener else { continue };
@@ -305,13 +306,35 @@ async fn bind_optional(
         let bound = env.network.bind_optional(endpoint, &bind).await.map_err(failed)?;
         let address = ListenerAddress::of(&*bound, &bind, advertised.as_ref());
         addresses.insert(endpoint.as_str(), address.map_err(failed)?);
-        listeners.push((endpoint, bound));
+        listeners.push((endpoint.into(), bound));
     }
     Ok(listeners)
 }
 
-async fn serve_optional(core: Arc<Core>, name: Endpoint, acceptor: Acceptor) {
+/// Binds the listeners of the named networks.
+async fn bind_networks(
+    config: &Settings,
+    env: &Environment,
+) -> Result<Vec<(ListenerId, Box<dyn Listener>)>, StartError> {
+    let mut listeners = Vec::new();
+    for (id, bind) in config.networks.iter().filter_map(|it| Some((&it.id, it.bind.as_ref()?))) {
+        let failed = |source| StartError::NetworkBind {
+            listener: id.clone(),
+            address: bind.clone(),
+            source,
+        };
+        listeners.push((
+            id.clone(),
+            env.network.bind_optional(id.endpoint, bind).await.map_err(failed)?,
+        ));
+    }
+    Ok(listeners)
+}
+
+async fn serve_optional(core: Arc<Core>, acceptor: Acceptor) {
+    let name = acceptor.id().endpoint;
     match name {
+        Endpoint::Client => grpc::serve_clients(&core, acceptor).await,
         Endpoint::Kafka => acceptor.serve_each(core, kafka::serve).await,
         Endpoint::Amqp => amqp::serve(core, acceptor).await,
         Endpoint::Sqs => {

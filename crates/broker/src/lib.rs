@@ -46,9 +46,9 @@ pub use tidelog_core::admin::ConfigSpec;
 pub use tidelog_core::faults;
 pub use tidelog_core::{
     BoundNetwork, Config, Endpoint, Environment, Format, FormationError, Identity, IdentityError,
-    Listener, ListenerName, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap, Pair, Put,
-    RunError, Settings, SledMaps, Software, StartError, TcpNetwork, TlsListener, config, formats,
-    limits, software,
+    Listener, ListenerId, ListenerName, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap,
+    Pair, Put, RunError, Settings, SledMaps, Software, StartError, TcpNetwork, TlsListener, config,
+    formats, limits, software,
 };
 
 #[doc(hidden)]

@@ -35,6 +35,8 @@ pub struct Caller {
     pub principal: Principal,
     /// The listener that received the request.
     pub listener: Endpoint,
+    /// The network of that listener, or `None` for the default network.
+    pub network: Option<Arc<str>>,
     /// The name that the client gave itself, such as gRPC's user agent. It is not verified.
     pub client_id: String,
     /// The client's IP address, if it is known.
@@ -45,7 +47,14 @@ pub struct Caller {
 
 impl Caller {
     pub(crate) fn new(principal: Principal, listener: Endpoint) -> Self {
-        Self { principal, listener, client_id: String::new(), host: None, groups: Arc::default() }
+        Self {
+            principal,
+            listener,
+            network: None,
+            client_id: String::new(),
+            host: None,
+            groups: Arc::default(),
+        }
     }
 }
 

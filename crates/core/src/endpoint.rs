@@ -1,6 +1,8 @@
 //! The names of a broker's listeners.
 
+use std::borrow::Cow;
 use std::fmt;
+use std::sync::Arc;
 
 /// One of the listeners that every broker has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -83,5 +85,53 @@ impl From<ListenerName> for Endpoint {
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
+    }
+}
+
+/// One listener of a broker: a protocol on the default network, or on a named one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListenerId {
+    /// The protocol.
+    pub endpoint: Endpoint,
+    /// The name of its section in `network`, or `None` for the default network.
+    pub network: Option<Arc<str>>,
+}
+
+impl ListenerId {
+    /// The listener of `endpoint` on `network`.
+    #[must_use]
+    pub const fn new(endpoint: Endpoint, network: Option<Arc<str>>) -> Self {
+        Self { endpoint, network }
+    }
+
+    /// The name in the broker registry, in metrics and in logs: `kafka` or `kafka@external`.
+    #[must_use]
+    pub fn name(&self) -> Cow<'static, str> {
+        match &self.network {
+            None => self.endpoint.as_str().into(),
+            Some(network) => format!("{}@{network}", self.endpoint).into(),
+        }
+    }
+
+    /// The section of the configuration: `listener.kafka` or `network.external.kafka`.
+    #[must_use]
+    pub fn section(&self) -> String {
+        match &self.network {
+            None => format!("listener.{}", self.endpoint),
+            Some(network) => format!("network.{network}.{}", self.endpoint),
+        }
+    }
+}
+
+impl From<Endpoint> for ListenerId {
+    fn from(endpoint: Endpoint) -> Self {
+        Self::new(endpoint, None)
+    }
+}
+
+impl fmt::Display for ListenerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name())
     }
 }

@@ -127,7 +127,7 @@ pub use bootstrap::DataDir;
 pub use cluster::log_names::WithTopicNames;
 pub use config::{Config, Settings};
 pub use counters::GaugeGuard;
-pub use endpoint::{Endpoint, ListenerName};
+pub use endpoint::{Endpoint, ListenerId, ListenerName};
 pub use environment::{Environment, LogFilter, software};
 pub use fetch::lookup::{Found, Lookup};
 pub use fetch::reader::{Fetched, READ_BYTES_MIN, Reader, Start};

@@ -15,6 +15,7 @@ use crate::cluster::Cluster;
 use crate::cluster::route::{LeaderCall, Policy};
 use crate::config::AuthorizationMode;
 use crate::endpoint::Endpoint;
+use crate::endpoint::ListenerId;
 use crate::security::Transport;
 use crate::security::audit::{Event, EventKind};
 use crate::security::login::{Login, Proof};
@@ -77,15 +78,23 @@ impl Core {
         login.groups = delegator.groups.as_slice().into();
         login.is_admin = is_admin(&self.config.security, &login.principal, &login.groups);
         let transport = Transport { host: delegator.host, tls: None };
-        Session::for_client(self, Endpoint::Client, &transport, Arc::new(login), "")
+        Session::for_client(
+            self,
+            Endpoint::Client.into(),
+            transport.host,
+            transport.is_private(),
+            Arc::new(login),
+            "",
+        )
     }
 }
 
 impl Session {
     pub(crate) fn for_client(
         core: &Arc<Core>,
-        listener: Endpoint,
-        transport: &Transport,
+        ListenerId { endpoint: listener, network }: ListenerId,
+        host: Option<IpAddr>,
+        is_private: bool,
         login: Arc<Login>,
         client_id: &str,
     ) -> Self {
@@ -93,10 +102,9 @@ impl Session {
             true => Principal::Anonymous,
             false => Principal::User(login.user().to_owned()),
         };
-        let (client_id, host, groups) =
-            (client_id.to_owned(), transport.host, Arc::clone(&login.groups));
-        let caller = Arc::new(Caller { principal, listener, client_id, host, groups });
-        let origin = Origin::Client { is_private: transport.is_private() };
+        let (client_id, groups) = (client_id.to_owned(), Arc::clone(&login.groups));
+        let caller = Arc::new(Caller { principal, listener, network, client_id, host, groups });
+        let origin = Origin::Client { is_private };
         Self { core: Arc::clone(core), login, caller, origin }
     }
 
@@ -282,7 +290,7 @@ impl Session {
     /// Whether mode `enforce` would not admit the caller at all.
     fn lacks_credentials(&self) -> bool {
         let admits =
-            self.core.config.security.anonymous_clients && self.listener() != Endpoint::Http;
+            self.core.config.security.anonymous_clients && self.caller.listener != Endpoint::Http;
         self.login.is_anonymous() && !admits
     }
 
@@ -322,8 +330,9 @@ impl Session {
         self.origin == Origin::Client { is_private: true }
     }
 
-    pub(crate) fn listener(&self) -> Endpoint {
-        self.caller.listener
+    /// The listener that the caller is connected to. It gets the brokers' addresses on that one.
+    pub(crate) fn listener(&self) -> ListenerId {
+        ListenerId::new(self.caller.listener, self.caller.network.clone())
     }
 
     pub(crate) fn host(&self) -> Option<IpAddr> {
@@ -333,7 +342,8 @@ impl Session {
     /// Completes the leader hint of an error with the leader's address on the caller's listener.
     pub(crate) fn locate(&self, mut error: Error) -> Error {
         if let Some(hint) = error.leader.take() {
-            error.leader = self.core.running().map(|cluster| cluster.locate(hint, self.listener()));
+            error.leader =
+                self.core.running().map(|cluster| cluster.locate(hint, &self.listener()));
         }
         error
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use tidelog_log::disk::LockError;
 
 use crate::config::{ConfigError, HostPort};
-use crate::endpoint::{Endpoint, ListenerName};
+use crate::endpoint::{Endpoint, ListenerId, ListenerName};
 use crate::identity::IdentityError;
 
 /// Why a broker failed to start. Each message is one line that says what to do.
@@ -58,6 +58,24 @@ pub enum StartError {
     Tls {
         /// The listener.
         endpoint: Endpoint,
+        /// The file, and what is wrong with it.
+        problem: String,
+    },
+    /// A listener of a named network cannot bind its address.
+    #[error("{}.bind = {address} cannot be used: {source}", listener.section())]
+    NetworkBind {
+        /// The listener.
+        listener: ListenerId,
+        /// Its address.
+        address: HostPort,
+        /// The operating system's error.
+        source: io::Error,
+    },
+    /// The certificate, key or CA file of a named network's listener cannot be used.
+    #[error("{}.tls: {problem}", listener.section())]
+    NetworkTls {
+        /// The listener.
+        listener: ListenerId,
         /// The file, and what is wrong with it.
         problem: String,
     },

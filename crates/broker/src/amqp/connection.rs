@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt, join_all};
 use futures_util::stream::StreamExt;
 use tidelog_amqp::{Frame, Method, Payload, ReplyCode};
 use tidelog_core::queues::ConsumerEvent;
-use tidelog_core::{Authenticator, Core, Endpoint, Error, limits};
+use tidelog_core::{Authenticator, Core, Error, limits};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tracing::debug;
@@ -58,7 +58,7 @@ pub(crate) async fn serve(core: Arc<Core>, acceptor: Acceptor) {
 
 /// Serves a connection until the client or the broker ends it.
 async fn serve_connection(core: Arc<Core>, memory: Arc<TransactionMemory>, accepted: Accepted) {
-    let authenticator = Authenticator::new(Arc::clone(&core), Endpoint::Amqp, accepted.transport());
+    let authenticator = accepted.authenticator(&core);
     let Accepted { io, peer, permit: _permit, .. } = accepted;
     let ((reading, writing), outbox) = (tokio::io::split(io), Arc::new(Outbox::default()));
     let mut frames = Frames::new(reading);

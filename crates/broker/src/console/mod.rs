@@ -41,7 +41,7 @@ use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tidelog_core::{Authenticator, Core, Endpoint};
+use tidelog_core::{Authenticator, Core};
 use tokio::sync::Semaphore;
 use tower::ServiceExt;
 use tracing::debug;
@@ -92,8 +92,7 @@ pub(crate) async fn serve(core: Arc<Core>, acceptor: Acceptor) {
 
 async fn serve_connection(console: Arc<Console>, router: Router, accepted: Accepted) {
     let core = Arc::clone(&console.core);
-    let authenticator =
-        Authenticator::new(Arc::clone(&core), Endpoint::Console, accepted.transport());
+    let authenticator = accepted.authenticator(&core);
     let state = Arc::new(Connection { console, authenticator, is_tls: accepted.tls.is_some() });
     let Accepted { io, permit: _permit, .. } = accepted;
     let service = hyper::service::service_fn(|mut request: Request<Incoming>| {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use futures_util::future::{Either, FutureExt, select};
 use futures_util::stream::StreamExt;
-use tidelog_core::{Authenticator, Core, Endpoint, limits};
+use tidelog_core::{Core, Endpoint, limits};
 use tidelog_proto::framing::{FETCH, Incoming, PRODUCE};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
 use tidelog_proto::v1::cause_service_server::CauseServiceServer;
@@ -80,7 +80,7 @@ pub(crate) fn serve_clients(
         .add_service(reflection().build_v1alpha().expect(DESCRIPTORS_ARE_VALID));
     let inner = Lifecycle { core: Arc::clone(core), inner: inner.prepare() };
     let service = Authentication(Admission { core: Arc::clone(core), inner }).boxed_clone();
-    serve(Arc::clone(core), Endpoint::Client, builder(), service, acceptor)
+    serve(Arc::clone(core), builder(), service, acceptor)
 }
 
 /// Serves the internal listener until the broker stops.
@@ -105,7 +105,7 @@ pub(crate) fn serve_peers(
         .max_concurrent_streams(limits::INTERNAL_STREAMS_PER_CONNECTION_MAX)
         .initial_stream_window_size(limits::INTERNAL_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::INTERNAL_CONNECTION_WINDOW_BYTES);
-    serve(Arc::clone(core), Endpoint::Internal, server, service.boxed_clone(), acceptor)
+    serve(Arc::clone(core), server, service.boxed_clone(), acceptor)
 }
 
 /// The services that the client listener and the internal listener both offer, because brokers
@@ -157,23 +157,19 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
 
 async fn serve(
     core: Arc<Core>,
-    name: Endpoint,
     server: Server,
     service: BoxCloneService<Request<Body>, Response<Body>, Infallible>,
     acceptor: Acceptor,
 ) {
+    let name = acceptor.id().clone();
     let connections = acceptor.into_stream().map(|accepted| {
         let mut closed = core.closed().boxed();
-        let remote = if name == Endpoint::Internal {
+        let remote = if name.endpoint == Endpoint::Internal {
             let certificate = accepted.tls.clone().unwrap_or_default();
             closed = select(closed, core.peer_revoked(&certificate)).map(drop).boxed();
             Remote::Broker(certificate)
         } else {
-            Remote::Client(Arc::new(Authenticator::new(
-                Arc::clone(&core),
-                name,
-                accepted.transport(),
-            )))
+            Remote::Client(Arc::new(accepted.authenticator(&core)))
         };
         Ok::<_, Infallible>(Connection::new(accepted, remote, closed))
     });

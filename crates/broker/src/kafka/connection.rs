@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Buf;
 use futures_util::future::{BoxFuture, try_join};
-use tidelog_core::{Authenticator, Core, Endpoint, Reservation, limits};
+use tidelog_core::{Core, Reservation, limits};
 use tidelog_kafka::Frame;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
@@ -42,8 +42,7 @@ pub(super) struct Pending {
 
 /// Serves a connection until the client or the broker ends it.
 pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
-    let authenticator =
-        Authenticator::new(Arc::clone(&core), Endpoint::Kafka, accepted.transport());
+    let authenticator = accepted.authenticator(&core);
     let Accepted { io, peer, permit: _permit, .. } = accepted;
     let _open = core.kafka_counters().open_connection();
     let (incoming, outgoing) = tokio::io::split(io);

@@ -139,7 +139,14 @@ mod tests {
         let (client, server) = duplex(BUFFER_BYTES);
         let permits = Arc::new(Semaphore::new(1));
         let permit = Arc::clone(&permits).try_acquire_owned().unwrap().into();
-        let accepted = Accepted { io: Box::new(server), peer: None, tls: None, permit };
+        let accepted = Accepted {
+            listener: tidelog_core::Endpoint::Client.into(),
+            io: Box::new(server),
+            peer: None,
+            proxy: None,
+            tls: None,
+            permit,
+        };
         (
             Connection::new(
                 accepted,

@@ -1,21 +1,24 @@
-//! Accepts connections, within a limit for each listener, and runs their TLS handshakes.
+//! Accepts connections, within a limit for each listener, and runs their PROXY and TLS handshakes.
 
 pub(crate) mod connection;
 pub(crate) mod http1;
 mod plaintext;
+mod proxy;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{Stream, StreamExt, unfold};
+use tidelog_core::config::Proxies;
 use tidelog_core::{
-    BoxedIo, Config, Core, Endpoint, GaugeGuard, Listener, Negotiated, PeerCertificate, Tls,
-    TlsListener, Transport, limits,
+    Authenticator, BoxedIo, Config, Core, GaugeGuard, Listener, ListenerId, Negotiated,
+    PeerCertificate, Settings, Tls, TlsListener, Transport, limits,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tracing::{error, warn};
+use tokio::time::timeout;
+use tracing::{debug, error, warn};
 
 /// The delay after a failed accept, which usually means that the process is out of file
 /// descriptors.
@@ -29,10 +32,14 @@ pub(crate) fn client_permits(config: &Config) -> Arc<Semaphore> {
 
 /// An accepted connection.
 pub(crate) struct Accepted {
+    /// The listener that accepted the connection.
+    pub(crate) listener: ListenerId,
     /// The stream of plaintext, whether or not the connection uses TLS.
     pub(crate) io: BoxedIo,
     /// The client's address, if the network knows it.
     pub(crate) peer: Option<SocketAddr>,
+    /// The load balancer that has named `peer` with the PROXY protocol, if one has.
+    pub(crate) proxy: Option<SocketAddr>,
     /// The client's certificate on a TLS connection, or `None` on a plaintext connection.
     pub(crate) tls: Option<PeerCertificate>,
     pub(crate) permit: Permit,
@@ -41,6 +48,12 @@ pub(crate) struct Accepted {
 impl Accepted {
     pub(crate) fn transport(&self) -> Transport {
         Transport { host: self.peer.map(|peer| peer.ip()), tls: self.tls.clone() }
+    }
+
+    pub(crate) fn authenticator(&self, core: &Arc<Core>) -> Authenticator {
+        Authenticator::new(Arc::clone(core), self.listener.endpoint, self.transport())
+            .on_network(self.listener.network.clone())
+            .through_proxy(self.proxy.map(|proxy| proxy.ip()))
     }
 }
 
@@ -56,9 +69,10 @@ impl From<OwnedSemaphorePermit> for Permit {
     }
 }
 
-/// A bound listener, with its connection limit and its TLS handshakes in progress.
+/// A bound listener, with its connection limit and its handshakes in progress.
 pub(crate) struct Acceptor {
-    name: Endpoint,
+    id: ListenerId,
+    proxies: Proxies,
     listener: Box<dyn Listener>,
     permits: Arc<Semaphore>,
     tls: Option<Arc<TlsListener>>,
@@ -68,12 +82,18 @@ pub(crate) struct Acceptor {
 
 impl Acceptor {
     pub(crate) fn new(
-        name: Endpoint,
+        id: ListenerId,
         listener: Box<dyn Listener>,
         permits: Arc<Semaphore>,
+        settings: &Settings,
         tls: &Tls,
     ) -> Self {
-        Self { name, listener, permits, tls: tls.listener(name), handshakes: JoinSet::new() }
+        let (proxies, tls) = (settings.proxies_of(&id), tls.listener_of(&id));
+        Self { id, proxies, listener, permits, tls, handshakes: JoinSet::new() }
+    }
+
+    pub(crate) const fn id(&self) -> &ListenerId {
+        &self.id
     }
 
     /// Returns the next connection that may be served. Cancel safe.
@@ -84,11 +104,14 @@ impl Acceptor {
                 Some(ended) = self.handshakes.join_next() => match ended {
                     Ok(Some(accepted)) => return accepted,
                     Ok(None) => {}
-                    Err(err) => error!(%err, listener = %self.name, "a TLS handshake panicked"),
+                    Err(err) => error!(%err, listener = %self.id, "a handshake panicked"),
                 },
-                accepted = accept(self.name, &mut *self.listener, &self.permits) => {
-                    let Some(tls) = &self.tls else { return accepted };
-                    self.handshakes.spawn(negotiate(Arc::clone(tls), accepted));
+                accepted = accept(&self.id, &mut *self.listener, &self.permits) => {
+                    let is_proxied = accepted.peer.is_some_and(|it| self.proxies.contains(it.ip()));
+                    if !is_proxied && self.tls.is_none() {
+                        return accepted;
+                    }
+                    self.handshakes.spawn(shake_hands(accepted, is_proxied, self.tls.clone()));
                 }
             }
         }
@@ -100,7 +123,7 @@ impl Acceptor {
         core: Arc<Core>,
         serve: impl Fn(Arc<Core>, Accepted) -> F,
     ) {
-        let listener = self.name;
+        let listener = self.id.clone();
         let mut incoming = self.into_stream().take_until(core.stopped()).boxed();
         let mut connections = JoinSet::new();
         loop {
@@ -131,27 +154,76 @@ impl Acceptor {
 
 /// Accepts the next connection. At the limit, new connections wait in the operating system's
 /// backlog.
-async fn accept(name: Endpoint, listener: &mut dyn Listener, permits: &Arc<Semaphore>) -> Accepted {
+async fn accept(
+    id: &ListenerId,
+    listener: &mut dyn Listener,
+    permits: &Arc<Semaphore>,
+) -> Accepted {
     let slot = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
     loop {
         match listener.accept_from().await {
-            Ok((io, peer)) => return Accepted { io, peer, tls: None, permit: slot.into() },
-            Err(err) => warn!(%err, listener = %name, "failed to accept a connection"),
+            Ok((io, peer)) => {
+                return Accepted {
+                    listener: id.clone(),
+                    io,
+                    peer,
+                    proxy: None,
+                    tls: None,
+                    permit: slot.into(),
+                };
+            }
+            Err(err) => warn!(%err, listener = %id, "failed to accept a connection"),
         }
         tokio::time::sleep(ACCEPT_PAUSE).await;
     }
 }
 
-/// Runs the TLS handshake, if the client begins one. Returns `None` if the client is rejected.
-async fn negotiate(tls: Arc<TlsListener>, accepted: Accepted) -> Option<Accepted> {
-    let Accepted { io, peer, mut permit, .. } = accepted;
-    match tls.negotiate(io, peer).await {
+/// Returns `None` if the client is rejected.
+async fn shake_hands(
+    mut accepted: Accepted,
+    is_proxied: bool,
+    tls: Option<Arc<TlsListener>>,
+) -> Option<Accepted> {
+    if is_proxied {
+        accepted = unwrap_proxy(accepted).await?;
+    }
+    match tls {
+        Some(tls) => negotiate(tls, accepted).await,
+        None => Some(accepted),
+    }
+}
+
+/// Replaces the load balancer's address with that of its client.
+async fn unwrap_proxy(accepted: Accepted) -> Option<Accepted> {
+    let (listener, peer) = (&accepted.listener, accepted.peer.map(tracing::field::display));
+    let read = timeout(limits::HANDSHAKE_TIMEOUT, proxy::read_header(accepted.io)).await;
+    match read.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok((io, client)) => {
+            return Some(Accepted {
+                io,
+                peer: client.or(accepted.peer),
+                proxy: accepted.peer,
+                ..accepted
+            });
+        }
+        Err(err) if err.kind() == std::io::ErrorKind::InvalidData => {
+            warn!(%listener, peer, %err, "rejected a connection from a host in proxy_from, which must use the PROXY protocol");
+        }
+        // Load balancers check a port by connecting and closing at once.
+        Err(err) => debug!(%listener, peer, %err, "a load balancer sent no PROXY protocol header"),
+    }
+    None
+}
+
+/// Runs the TLS handshake, if the client begins one.
+async fn negotiate(tls: Arc<TlsListener>, mut accepted: Accepted) -> Option<Accepted> {
+    match tls.negotiate(accepted.io, accepted.peer).await {
         Negotiated::Tls(io, certificate) => {
-            Some(Accepted { io, peer, tls: Some(certificate), permit })
+            Some(Accepted { io, tls: Some(certificate), ..accepted })
         }
         Negotiated::Plaintext(io, counted) => {
-            permit._plaintext = Some(counted);
-            Some(Accepted { io, peer, tls: None, permit })
+            accepted.permit._plaintext = Some(counted);
+            Some(Accepted { io, ..accepted })
         }
         Negotiated::NeedsTls(io) => {
             plaintext::reject(tls.name(), io).await;

@@ -27,7 +27,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tidelog_auth::Credentials;
 use tidelog_core::schemas::RegistryError;
-use tidelog_core::{Authenticator, Core, Endpoint, Error};
+use tidelog_core::{Authenticator, Core, Error};
 use tidelog_types::schema::SCHEMA_BYTES_MAX;
 use tracing::debug;
 
@@ -57,8 +57,7 @@ type Outcome = Result<Reply, Failure>;
 
 /// Serves a connection until the client or the broker ends it.
 pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
-    let authenticator =
-        Authenticator::new(Arc::clone(&core), Endpoint::Registry, accepted.transport());
+    let authenticator = accepted.authenticator(&core);
     let Accepted { io, permit: _permit, .. } = accepted;
     let respond = |request| respond(&core, &authenticator, request).map(Ok::<_, Infallible>);
     let connection =

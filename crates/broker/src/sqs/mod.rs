@@ -36,7 +36,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tidelog_auth::Credentials;
 use tidelog_core::queues::{Access, QualifiedName, QueueHandle, Queues};
-use tidelog_core::{Authenticator, Core, Endpoint};
+use tidelog_core::{Authenticator, Core};
 use tracing::debug;
 
 use self::failure::Failure;
@@ -69,7 +69,7 @@ struct Connection {
 
 /// Serves a connection until the client or the broker ends it.
 pub(crate) async fn serve(core: Arc<Core>, move_tasks: MoveTasks, accepted: Accepted) {
-    let authenticator = Authenticator::new(Arc::clone(&core), Endpoint::Sqs, accepted.transport());
+    let authenticator = accepted.authenticator(&core);
     let scheme = if accepted.tls.is_some() { "https" } else { "http" };
     let Accepted { io, permit: _permit, .. } = accepted;
     let state = &Connection { core, authenticator, move_tasks, scheme };

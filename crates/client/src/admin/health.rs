@@ -60,6 +60,9 @@ pub struct Health {
     /// One line for each queue partition that has set records aside, or has recently dropped or
     /// misplaced some. They don't affect the status.
     pub queue_warnings: Vec<String>,
+    /// One line for each rack whose loss would stop a Raft group, and for brokers that lack a rack or
+    /// a network that others have. They don't affect the status.
+    pub placement_warnings: Vec<String>,
     /// The first 1,000 partitions with a replica that is down or lagging far behind.
     pub under_replicated: Vec<TopicPartition>,
     /// The number of under-replicated partitions.
@@ -151,6 +154,7 @@ impl Health {
             leaderless_count: health.leaderless_count,
             awaited_brokers: health.awaited_brokers.into_iter().map(AwaitedBroker::from).collect(),
             queue_warnings: health.queue_warnings,
+            placement_warnings: health.placement_warnings,
             under_replicated: partitions(&health.under_replicated)?,
             under_replicated_count: health.under_replicated_count,
             summary: health.summary,

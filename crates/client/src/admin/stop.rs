@@ -1,4 +1,4 @@
-//! Checks whether a broker can be stopped safely.
+//! Checks whether a broker or a rack can be stopped safely.
 
 use tidelog_proto::v1;
 use tidelog_types::{BrokerId, TopicPartition};
@@ -42,8 +42,21 @@ impl Admin {
     /// # Errors
     /// If the broker does not exist, or no broker responds.
     pub async fn can_stop(&self, broker: BrokerId) -> Result<CanStop, Error> {
-        let request = v1::CanStopRequest { broker_id: broker.0 };
-        let send = |channel| async move { admin(channel).can_stop(request).await };
+        self.check_stop(v1::CanStopRequest { broker_id: broker.0, rack: String::new() }).await
+    }
+
+    /// Like [`Admin::can_stop`], for all brokers of `rack` at once.
+    ///
+    /// # Errors
+    /// If no broker is in that rack, or no broker responds. A broker that is too old to check a rack
+    /// reports that broker 0 does not exist.
+    pub async fn can_stop_rack(&self, rack: &str) -> Result<CanStop, Error> {
+        self.check_stop(v1::CanStopRequest { broker_id: 0, rack: rack.to_owned() }).await
+    }
+
+    async fn check_stop(&self, request: v1::CanStopRequest) -> Result<CanStop, Error> {
+        let request = &request;
+        let send = |channel| async move { admin(channel).can_stop(request.clone()).await };
         let response = self.cluster.request_any(self.cluster.request_timeout(), send).await?;
         let risk = |risk: v1::StopRisk| {
             let named = v1::TopicPartition { topic: risk.topic, partition: risk.partition };

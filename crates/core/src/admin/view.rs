@@ -198,7 +198,7 @@ impl AdminView {
         Ok(BrokerInfo {
             id,
             rack: config.rack.clone(),
-            address: self.cluster.address(id, self.session.listener()),
+            address: self.cluster.address(id, &self.session.listener()),
             data_dir: self.absolute_data_dir(),
             connections_max: config.limits.connections,
             auto_create_topics: kafka.auto_create_topics,

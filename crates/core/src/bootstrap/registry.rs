@@ -15,7 +15,7 @@ use super::formation;
 use super::handshake::Handshake;
 use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
-use crate::endpoint::Endpoint;
+use crate::endpoint::ListenerId;
 use crate::environment::Environment;
 use crate::identity::Identity;
 
@@ -33,7 +33,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The addresses and software version that a broker registers.
 #[derive(Clone, Debug)]
 pub(crate) struct Advertised {
-    pub(crate) listeners: Vec<(Endpoint, HostPort)>,
+    pub(crate) listeners: Vec<(ListenerId, HostPort)>,
     pub(crate) software: Software,
 }
 
@@ -46,8 +46,8 @@ impl Advertised {
     }
 
     fn addresses(&self) -> Vec<Address> {
-        let address = |(name, at): &(Endpoint, HostPort)| Address {
-            listener: name.as_str().to_owned(),
+        let address = |(name, at): &(ListenerId, HostPort)| Address {
+            listener: name.to_string(),
             host: at.host.clone(),
             port: at.port,
         };

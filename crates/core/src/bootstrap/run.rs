@@ -80,7 +80,11 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
 
     let mut tasks = JoinSet::new();
     let software = core.env.software.clone();
-    let advertised = Advertised { listeners: advertised, software };
+    let networks = core.config.networks.iter();
+    let networks =
+        networks.filter_map(|it| Some((it.id.clone(), it.advertised.clone().or(it.bind.clone())?)));
+    let listeners = advertised.into_iter().map(|(name, address)| (name.into(), address));
+    let advertised = Advertised { listeners: listeners.chain(networks).collect(), software };
     if !core.config.seeds.is_empty() {
         let (config, env) = (core.config().clone(), core.env.clone());
         let announced = join::announce(Arc::clone(&cluster), config, env, advertised.clone());
@@ -103,7 +107,7 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(reassignment::follow(Arc::clone(&cluster))));
     tasks.spawn(never_fails(connectivity::log_changes(Arc::clone(&cluster))));
     tasks.spawn(never_fails(voters::follow(Arc::clone(&cluster))));
-    tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config().clone())));
+    tasks.spawn(never_fails(drainer::follow(Arc::clone(&cluster), core.config.clone())));
     tasks
         .spawn(never_fails(groups::coordinator::maintain(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(groups::coordinator::measure(Arc::clone(&core), Arc::clone(&cluster))));

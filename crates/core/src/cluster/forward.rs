@@ -118,7 +118,7 @@ impl Cluster {
         timeout: Duration,
     ) -> Result<R::Response, ForwardError> {
         let unknown = || ForwardError::NotSent(format!("broker {to} has no known address"));
-        let address = self.address(to, Endpoint::Internal).ok_or_else(unknown)?;
+        let address = self.address(to, &Endpoint::Internal.into()).ok_or_else(unknown)?;
         self.peers.call(&address, Some(to), request, timeout).await
     }
 }

@@ -41,7 +41,7 @@ use self::producer_ids::ProducerIds;
 pub(crate) use self::propose::{rejected, unexpected};
 use self::view::View;
 use crate::Core;
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, ListenerId};
 use crate::identity::Identity;
 
 /// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
@@ -189,13 +189,13 @@ impl Cluster {
     }
 
     /// The advertised address of a broker's listener.
-    pub(crate) fn address(&self, broker: BrokerId, listener: Endpoint) -> Option<String> {
+    pub(crate) fn address(&self, broker: BrokerId, listener: &ListenerId) -> Option<String> {
         let machine = self.machine.borrow();
-        let found = machine.broker(broker).and_then(|broker| broker.address(listener.as_str()));
+        let found = machine.broker(broker).and_then(|broker| broker.address(&listener.name()));
         let found = found
             .map(|at| crate::config::HostPort { host: at.host.clone(), port: at.port }.to_string());
         let initial = || self.initial.get(&broker).cloned();
-        found.or_else(|| (listener == Endpoint::Internal).then(initial).flatten())
+        found.or_else(|| (listener.endpoint == Endpoint::Internal).then(initial).flatten())
     }
 
     /// The address of each broker's internal listener, by Raft node id.
@@ -206,7 +206,7 @@ impl Cluster {
         let unknown = self.initial.keys().filter(|id| machine.broker(**id).is_none()).map(first);
         let all = registered.chain(unknown);
         let address = |node: NodeId| {
-            self.address(node.broker, Endpoint::Internal).map(|address| (node, address))
+            self.address(node.broker, &Endpoint::Internal.into()).map(|address| (node, address))
         };
         all.filter_map(address).collect()
     }
@@ -274,7 +274,7 @@ impl Cluster {
     }
 
     /// Sets the address in `hint` to that of the leader's `listener`.
-    pub(crate) fn locate(&self, hint: LeaderHint, listener: Endpoint) -> LeaderHint {
+    pub(crate) fn locate(&self, hint: LeaderHint, listener: &ListenerId) -> LeaderHint {
         LeaderHint { address: self.address(hint.broker(), listener).unwrap_or_default(), ..hint }
     }
 

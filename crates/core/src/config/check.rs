@@ -1,12 +1,14 @@
 //! Checks that config values are consistent with each other.
 
 use super::{Config, ConfigError, Settings};
+use crate::endpoint::Endpoint;
 use crate::limits;
 
 pub(super) fn check(config: &Settings) -> Result<(), ConfigError> {
     let problem = members(config)
+        .or_else(|| config.networks_problem())
         .or_else(|| listeners(config))
-        .or_else(|| config.all_tls().find_map(|(name, tls)| tls.problem(name)))
+        .or_else(|| config.all_tls().find_map(|(id, tls)| tls.problem(&id)))
         .or_else(|| config.security_problem())
         .or_else(|| limits_of(config))
         .or_else(|| timings(config));
@@ -70,41 +72,34 @@ fn initial_brokers(config: &Config) -> Option<String> {
 }
 
 fn listeners(config: &Settings) -> Option<String> {
-    let listener = &config.listener;
-    let mut all = vec![
-        ("client", &listener.client),
-        ("internal", &listener.internal),
-        ("http", &listener.http),
-    ];
     if config.kafka.bind.is_none() && config.kafka.advertised.is_some() {
         return Some(
             "listener.kafka.bind is missing: it is required with listener.kafka.advertised"
                 .to_owned(),
         );
     }
-    let optional = config.optional_listeners();
-    all.extend(optional.iter().filter_map(|(name, one)| Some((name.as_str(), one.as_ref()?))));
-    for (n, (name, one)) in all.iter().enumerate() {
-        let same = |other: &&(&str, &super::ListenerConfig)| other.1.bind == one.bind;
-        if let Some((other, _)) = all[..n].iter().find(same).filter(|_| one.bind.port != 0) {
-            return Some(format!(
-                "listener.{other}.bind and listener.{name}.bind are both {}",
-                one.bind
-            ));
+    let all = config.all_tls().filter_map(|(id, _)| Some((config.addresses_of(&id)?, id)));
+    let all = Vec::from_iter(all);
+    for (n, (one, id)) in all.iter().enumerate() {
+        let (section, bind) = (id.section(), &one.bind);
+        if let Some((_, other)) = all[..n].iter().find(|it| it.0.bind == *bind && bind.port != 0) {
+            return Some(format!("{}.bind and {section}.bind are both {bind}", other.section()));
         }
         let advertised = one.advertised.as_ref();
         if advertised.is_some_and(|to| to.port == 0 || to.is_unspecified()) {
             return Some(format!(
-                "listener.{name}.advertised must not be a wildcard address or have port 0"
+                "{section}.advertised must not be a wildcard address or have port 0"
             ));
         }
-        let told_by_initial_brokers = *name == "internal" && config.seeds.is_empty();
-        let is_advertised =
-            !told_by_initial_brokers && !["amqp", "sqs", "console", "registry"].contains(name);
-        if is_advertised && advertised.is_none() && one.bind.is_unspecified() {
+        let is_advertised = match id.endpoint {
+            // Otherwise `initial_brokers` has the address.
+            Endpoint::Internal => !config.seeds.is_empty(),
+            Endpoint::Client | Endpoint::Http | Endpoint::Kafka => true,
+            Endpoint::Amqp | Endpoint::Sqs | Endpoint::Console | Endpoint::Registry => false,
+        };
+        if is_advertised && advertised.is_none() && bind.is_unspecified() {
             return Some(format!(
-                "listener.{name}.advertised is missing: it is required with the wildcard address {}",
-                one.bind
+                "{section}.advertised is missing: it is required with the wildcard address {bind}"
             ));
         }
     }

@@ -1,7 +1,7 @@
 //! The listeners that are off unless they are configured.
 
 use super::{HostPort, ListenerConfig, ListenerTls, Settings};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, ListenerId};
 
 /// A listener that is off by default. Its clients are never told an address, so it advertises none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,8 +29,23 @@ impl Settings {
         ]
     }
 
-    /// The TLS settings of the listeners that are on and serve clients, which is all but the internal one.
-    pub(super) fn client_tls_mut(&mut self) -> impl Iterator<Item = (Endpoint, &mut ListenerTls)> {
+    /// The addresses of a listener, unless it is off.
+    #[must_use]
+    pub fn addresses_of(&self, id: &ListenerId) -> Option<ListenerConfig> {
+        match id.endpoint {
+            _ if id.network.is_some() => self.networks.iter().find(|it| it.id == *id)?.addresses(),
+            Endpoint::Client => Some(self.listener.client.clone()),
+            Endpoint::Internal => Some(self.listener.internal.clone()),
+            Endpoint::Http => Some(self.listener.http.clone()),
+            optional => self.optional_listeners().into_iter().find(|it| it.0 == optional)?.1,
+        }
+    }
+
+    /// The TLS settings of the listeners for clients, which is all but the internal one. It leaves out
+    /// a listener that is off and has no such settings.
+    pub(super) fn client_tls_mut(
+        &mut self,
+    ) -> impl Iterator<Item = (ListenerId, &mut ListenerTls)> {
         let all = [
             (Endpoint::Client, true, &mut self.tls.client),
             (Endpoint::Http, true, &mut self.tls.http),
@@ -40,16 +55,21 @@ impl Settings {
             (Endpoint::Console, self.console.bind.is_some(), &mut self.console.tls),
             (Endpoint::Registry, self.registry.bind.is_some(), &mut self.registry.tls),
         ];
-        all.into_iter().filter_map(|(name, is_on, tls)| is_on.then_some((name, tls)))
+        let on = all.into_iter().filter_map(|(name, is_on, tls)| {
+            (is_on || *tls != ListenerTls::default()).then_some((name.into(), tls))
+        });
+        on.chain(self.networks.iter_mut().map(|it| (it.id.clone(), &mut it.tls)))
     }
 
     /// The TLS settings of every listener, whether or not it is on.
-    pub(crate) fn all_tls(&self) -> impl Iterator<Item = (Endpoint, &ListenerTls)> {
-        self.tls.listeners().into_iter().chain([
+    pub(crate) fn all_tls(&self) -> impl Iterator<Item = (ListenerId, &ListenerTls)> {
+        let fixed = self.tls.listeners().into_iter().chain([
             (Endpoint::Amqp, &self.amqp.tls),
             (Endpoint::Sqs, &self.sqs.tls),
             (Endpoint::Console, &self.console.tls),
             (Endpoint::Registry, &self.registry.tls),
-        ])
+        ]);
+        let fixed = fixed.map(|(name, tls)| (name.into(), tls));
+        fixed.chain(self.networks.iter().map(|it| (it.id.clone(), &it.tls)))
     }
 }

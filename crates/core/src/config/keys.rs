@@ -1,10 +1,15 @@
 //! The table of config keys, with the type, bounds and description of each.
 
+use super::networks;
 use super::values::{Value, within};
-use super::{AuthorizationMode, CertificatePrincipal, ClientAuth, Settings, TlsMode, TokenHash};
+use super::{
+    AuthorizationMode, CertificatePrincipal, ClientAuth, NetworkListener, Proxies, Settings,
+    TlsMode, TokenHash,
+};
+use crate::endpoint::ListenerId;
 
-/// A config key.
-pub(super) struct Key {
+/// A config key, whose value is stored in a `T`.
+pub(super) struct Key<T = Settings> {
     /// The full name, with sections joined by dots.
     pub(super) name: &'static str,
     /// The name of the value's type.
@@ -20,19 +25,26 @@ pub(super) struct Key {
     /// The description, including the effects of a bad value.
     pub(super) text: &'static str,
     /// Parses and stores a value. Returns `false` if it is malformed or out of bounds.
-    pub(super) put: fn(&mut Settings, &str) -> bool,
+    pub(super) put: fn(&mut T, &str) -> bool,
     /// Formats the current value.
-    pub(super) show: fn(&Settings) -> String,
+    pub(super) show: fn(&T) -> String,
+}
+
+/// The environment variable that overrides the key with this full name.
+pub(super) fn variable_of(name: &str) -> String {
+    // `TIDELOG_TLS_CERT` and `TIDELOG_TLS_KEY` name the client certificate of the command line.
+    let prefix = if name.starts_with("tls.") { "TIDELOG_LISTENER_" } else { "TIDELOG_" };
+    format!("{prefix}{}", name.replace('.', "_").to_uppercase())
 }
 
 impl Key {
     /// The environment variable that overrides this key.
     pub(super) fn variable(&self) -> String {
-        // `TIDELOG_TLS_CERT` and `TIDELOG_TLS_KEY` name the client certificate of the command line.
-        let prefix = if self.name.starts_with("tls.") { "TIDELOG_LISTENER_" } else { "TIDELOG_" };
-        format!("{prefix}{}", self.name.replace('.', "_").to_uppercase())
+        variable_of(self.name)
     }
+}
 
+impl<T> Key<T> {
     /// Describes the allowed values, for error messages.
     pub(super) fn allowed(&self) -> String {
         match self.bounds {
@@ -49,10 +61,27 @@ pub(super) fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
 }
 
+/// Looks up a key of a network's listener by its full name.
+pub(super) fn find_in_network(name: &str) -> Option<(ListenerId, &'static Key<NetworkListener>)> {
+    let (id, rest) = networks::split(name.strip_prefix("network.")?, '.')?;
+    Some((id, NETWORK_KEYS.iter().find(|key| key.name == rest)?))
+}
+
+/// Returns the full name of the key that an environment variable sets.
+pub(super) fn name_of_variable(variable: &str) -> Option<String> {
+    if let Some(key) = KEYS.iter().find(|key| key.variable() == variable) {
+        return Some(key.name.to_owned());
+    }
+    let name = variable.strip_prefix("TIDELOG_NETWORK_")?.to_lowercase();
+    let (id, rest) = networks::split(&name, '_')?;
+    let key = NETWORK_KEYS.iter().find(|key| key.name.replace('.', "_") == rest)?;
+    Some(format!("{}.{}", id.section(), key.name))
+}
+
 macro_rules! keys {
-    ($($name:literal: $type:ty = $($field:ident).+ $(in $least:literal to $most:literal)? $(, $required:ident)?; $text:literal)*) => {
-        /// All keys, in the order of the file.
-        pub(super) static KEYS: &[Key] = &[$(Key {
+    ($(#[$doc:meta])* static $table:ident for $owner:ty; $($name:literal: $type:ty = $($field:ident).+ $(in $least:literal to $most:literal)? $(, $required:ident)?; $text:literal)*) => {
+        $(#[$doc])*
+        pub(super) static $table: &[Key<$owner>] = &[$(Key {
             name: $name,
             kind: <$type as Value>::TYPE,
             hint: <$type as Value>::HINT,
@@ -93,12 +122,35 @@ use super::values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span
 use std::path::PathBuf;
 
 keys! {
+    /// The keys of each listener in `network`, without the prefix `network.NAME.PROTOCOL`.
+    static NETWORK_KEYS for NetworkListener;
+    "bind": Option<HostPort> = bind;
+    "The address of a further listener, on a [network](networks.md) whose clients need other addresses. `NAME` has lowercase letters and digits, and `PROTOCOL` is `client` or `kafka`. Set it on all brokers or on none."
+    "advertised": Option<HostPort> = advertised;
+    "The address that this network's clients are told to connect to. Defaults to `bind`."
+    "proxy_from": Proxies = proxy_from;
+    "Like `listener.client.proxy_from`, for this listener."
+    "tls.mode": TlsMode = tls.mode;
+    "Overrides `tls.mode` for this listener."
+    "tls.cert": Option<PathBuf> = tls.cert;
+    "Overrides `tls.cert` for this listener."
+    "tls.key": Option<PathBuf> = tls.key;
+    "Overrides `tls.key` for this listener."
+    "tls.client_ca": Option<PathBuf> = tls.client_ca;
+    "Overrides `tls.client_ca` for this listener."
+    "tls.client_auth": ClientAuth = tls.client_auth;
+    "Overrides `tls.client_auth` for this listener."
+}
+
+keys! {
+    /// All keys other than those in `network`, in the order of the file.
+    static KEYS for Settings;
     "broker_id": Option<u32> = broker_id in "1" to "2147483647";
     "The broker's id, unique in the cluster. A second broker with the same id is rejected. With `seeds` you can omit it: the cluster then assigns an id that was never used, and the broker stores it in `data_dir`. Beware that a broker without a configured id joins as a new broker if it starts with an empty `data_dir`, for example because its disk is not mounted."
     "data_dir": PathBuf = data_dir, required;
     "The directory for all of this broker's data, relative to the working directory. The broker refuses to start on another broker's directory."
     "rack": Option<String> = rack;
-    "The broker's rack or availability zone. A partition's replicas are spread across racks. If this is unset or wrong, one rack may hold all replicas."
+    "The broker's rack or availability zone. A partition's replicas are spread across [racks](racks.md). If this is unset or wrong, one rack may hold all replicas."
     "initial_brokers": Vec<InitialBroker> = initial_brokers;
     "The ids and internal addresses of the 1, 3 or 5 brokers that form a new cluster. The list must be the same on all of them, and a broker with a different list is rejected. Set either this or `seeds`."
     "seeds": Vec<HostPort> = seeds;
@@ -117,6 +169,8 @@ keys! {
     "The address on which the broker serves clients. Clients must be able to reach it."
     "listener.client.advertised": Option<HostPort> = listener.client.advertised;
     "The address that clients are told to connect to. Defaults to `bind`. If it is wrong, clients can bootstrap but cannot reach the other brokers."
+    "listener.client.proxy_from": Proxies = proxies.client;
+    "The load balancers whose connections begin with a [PROXY protocol](networks.md#behind-a-load-balancer) header. The broker takes the client's address from it, so a listed host can pass any ACL's host condition."
     "listener.client.tls.mode": TlsMode = tls.client.mode;
     "Overrides `tls.mode` for the gRPC client listener."
     "listener.client.tls.cert": Option<PathBuf> = tls.client.cert;
@@ -157,6 +211,8 @@ keys! {
     "The address on which the broker serves [Kafka clients](kafka.md). Without it, the Kafka listener is off. Set it on all brokers or on none."
     "listener.kafka.advertised": Option<HostPort> = kafka.advertised;
     "The address that Kafka clients are told to connect to. Defaults to `bind`. If it is wrong, clients can bootstrap but cannot produce or consume."
+    "listener.kafka.proxy_from": Proxies = proxies.kafka;
+    "Like `listener.client.proxy_from`, for the Kafka listener."
     "listener.kafka.tls.mode": TlsMode = tls.kafka.mode;
     "Overrides `tls.mode` for the Kafka listener."
     "listener.kafka.tls.cert": Option<PathBuf> = tls.kafka.cert;
@@ -171,6 +227,8 @@ keys! {
     "The address on which the broker serves [AMQP 0-9-1 clients](amqp.md). Without it, the AMQP listener is off."
     "listener.amqp.consumer_timeout": Option<Span> = amqp_consumer_timeout;
     "How long an AMQP consumer may keep a message without acking it, like RabbitMQ's `consumer_timeout`. The default is `30m`, and `0ms` means no limit. A queue's `x-consumer-timeout` overrides it. Celery needs more than its longest countdown. It also limits how long a transaction may hold a message uncommitted."
+    "listener.amqp.proxy_from": Proxies = proxies.amqp;
+    "Like `listener.client.proxy_from`, for the AMQP listener."
     "listener.amqp.tls.mode": TlsMode = amqp.tls.mode;
     "Overrides `tls.mode` for the AMQP listener."
     "listener.amqp.tls.cert": Option<PathBuf> = amqp.tls.cert;
@@ -183,6 +241,8 @@ keys! {
     "Overrides `tls.client_auth` for the AMQP listener."
     "listener.sqs.bind": Option<HostPort> = sqs.bind;
     "The address on which the broker serves [SQS clients](sqs.md). Without it, the SQS listener is off."
+    "listener.sqs.proxy_from": Proxies = proxies.sqs;
+    "Like `listener.client.proxy_from`, for the SQS listener."
     "listener.sqs.tls.mode": TlsMode = sqs.tls.mode;
     "Overrides `tls.mode` for the SQS listener."
     "listener.sqs.tls.cert": Option<PathBuf> = sqs.tls.cert;
@@ -197,6 +257,8 @@ keys! {
     "The address on which the broker serves the [web console](console.md) and its JSON API. Without it, the console is off."
     "listener.console.host": Option<String> = console_host;
     "The host name in the console's URL. While anonymous clients have access, the console answers only to this name, the host in `bind`, `localhost` and IP addresses."
+    "listener.console.proxy_from": Proxies = proxies.console;
+    "Like `listener.client.proxy_from`, for the console listener."
     "listener.console.tls.mode": TlsMode = console.tls.mode;
     "Overrides `tls.mode` for the console listener."
     "listener.console.tls.cert": Option<PathBuf> = console.tls.cert;
@@ -209,6 +271,8 @@ keys! {
     "Overrides `tls.client_auth` for the console listener."
     "listener.registry.bind": Option<HostPort> = registry.bind;
     "The address on which the broker serves the [schema registry](schemas.md)'s REST API. Without it, the registry listener is off."
+    "listener.registry.proxy_from": Proxies = proxies.registry;
+    "Like `listener.client.proxy_from`, for the registry listener."
     "listener.registry.tls.mode": TlsMode = registry.tls.mode;
     "Overrides `tls.mode` for the registry listener."
     "listener.registry.tls.cert": Option<PathBuf> = registry.tls.cert;
@@ -313,6 +377,8 @@ keys! {
     "How long a broker may be down before its replicas are rebuilt on other brokers. `0ms` disables rebuilding. If this is too short, a slow restart moves all of the broker's replicas."
     "transactions.timeout_max": Span = transactions.timeout_max in "1s" to "7d";
     "The longest transaction timeout that a producer may ask for, like Kafka's `transaction.max.timeout.ms`. If a producer disappears, its open transaction holds back read-committed consumers for up to its timeout."
+    "replicas.respread_after": Span = respread.after in "0ms" to "365d";
+    "How long the same brokers must have been live before the controller moves replicas of partitions that [depend on one rack](racks.md). 0 disables this, which keeps a manual assignment within one rack. Use the same value on all brokers."
     "groups.coordinators": u32 = groups.coordinators in "1" to "1000";
     "The number of group coordinators: the Raft groups that consumer groups are spread across. It is fixed when the first consumer group is created. With too few, busy groups share a leader. With too many, idle coordinators cost CPU."
     "kafka.auto_create_topics": bool = kafka.auto_create_topics;

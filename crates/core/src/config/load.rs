@@ -1,9 +1,10 @@
 //! Reads the file and the environment into a [`Settings`].
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::Settings;
-use super::keys::{self, KEYS, Key};
+use super::keys::{self, KEYS, Key, NETWORK_KEYS};
 use super::text::read_text;
 use super::variables::is_service_link;
 
@@ -21,7 +22,7 @@ pub(super) fn load(
     path: Option<&Path>,
     environment: impl Iterator<Item = (String, String)>,
 ) -> Result<Settings, ConfigError> {
-    let mut loading = Loading { config: Settings::default(), given: Vec::new() };
+    let mut loading = Loading { config: Settings::default(), given: BTreeSet::new() };
     let mut place = "environment".to_owned();
     if let Some(path) = path {
         place = path.display().to_string();
@@ -34,8 +35,7 @@ pub(super) fn load(
     for (name, value) in environment {
         loading.read_variable(&name, &value)?;
     }
-    if let Some(missing) =
-        KEYS.iter().find(|key| key.required && !loading.given.contains(&key.name))
+    if let Some(missing) = KEYS.iter().find(|key| key.required && !loading.given.contains(key.name))
     {
         let problem = format!(
             "{} is missing: {} (or set {})",
@@ -55,14 +55,15 @@ pub(super) fn load(
 
 struct Loading {
     config: Settings,
-    given: Vec<&'static str>,
+    /// The names of the keys that are set.
+    given: BTreeSet<String>,
 }
 
 impl Loading {
     /// Describes a `tls` section that has keys but no `mode`. The default mode is `off`, so the
     /// listener would serve plaintext to an operator who expects TLS.
     fn tls_without_mode(&self) -> Option<String> {
-        let is_given = |key: &str| self.given.contains(&key);
+        let is_given = |key: &str| self.given.contains(key);
         let sections = self.given.iter().filter_map(|key| key.rsplit_once('.'));
         let sections = sections.map(|(section, _)| section).filter(|it| it.ends_with("tls"));
         let inherits = |section: &str| is_given("tls.mode") && section != "listener.internal.tls";
@@ -74,9 +75,8 @@ impl Loading {
 
     fn apply_tls_defaults(&mut self) {
         let defaults = std::mem::take(&mut self.config.tls.defaults);
-        for (name, tls) in self.config.client_tls_mut() {
-            let is_set =
-                |key: &str| self.given.contains(&format!("listener.{name}.tls.{key}").as_str());
+        for (id, tls) in self.config.client_tls_mut() {
+            let is_set = |key: &str| self.given.contains(&format!("{}.tls.{key}", id.section()));
             tls.inherit(&defaults, is_set);
         }
     }
@@ -100,15 +100,13 @@ impl Loading {
         for (name, value) in table {
             let name = format!("{prefix}{name}");
             let wrong = |problem| ConfigError { place: place.to_owned(), problem };
-            match (keys::find(&name), value) {
-                (None, toml::Value::Table(section)) if is_section(&name) => {
+            match value {
+                toml::Value::Table(section) if is_section(&name) => {
                     self.read_table(place, &format!("{name}."), section)?;
                 }
-                (None, _) => return Err(wrong(unknown(&name))),
-                (Some(key), value) => {
-                    let text = as_text(value);
-                    self.put(key, text.as_deref().unwrap_or_default())
-                        .map_err(|()| wrong(not_allowed(key, &value.to_string())))?;
+                _ => {
+                    let text = as_text(value).unwrap_or_default();
+                    self.put(&name, &text, &value.to_string()).map_err(wrong)?;
                 }
             }
         }
@@ -118,18 +116,21 @@ impl Loading {
     fn read_variable(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
         let wrong =
             |problem| ConfigError { place: format!("environment variable {name}"), problem };
-        if let Some(key) = KEYS.iter().find(|key| key.variable() == name) {
+        if let Some(key) = keys::name_of_variable(name) {
             // An env file that was saved with CRLF leaves a carriage return in every value.
             let value = value.trim_end_matches(['\r', '\n']);
-            return self
-                .put(key, value)
-                .map_err(|()| wrong(not_allowed(key, &format!("{value:?}"))));
+            // Kubernetes sets an empty variable if the pod lacks the label of its zone.
+            if key == "rack" && value.is_empty() {
+                return Ok(());
+            }
+            return self.put(&key, value, &format!("{value:?}")).map_err(wrong);
         }
         // Reject an unknown variable whose name starts with that of a config section, such as
         // `TIDELOG_RAFT_`: it must be a typo. Other `TIDELOG_*` variables may be meant for the CLI.
         let of_a_section = KEYS
             .iter()
             .filter_map(|key| key.name.split_once('.').filter(|(section, _)| *section != "tls"))
+            .chain([("network", "")])
             .any(|(section, _)| name.starts_with(&format!("TIDELOG_{}_", section.to_uppercase())));
         if of_a_section && !is_service_link(name) {
             return Err(wrong(
@@ -139,11 +140,15 @@ impl Loading {
         Ok(())
     }
 
-    fn put(&mut self, key: &'static Key, text: &str) -> Result<(), ()> {
-        if !(key.put)(&mut self.config, text) {
-            return Err(());
+    /// Sets a key. `quoted` is the value as an error shows it.
+    fn put(&mut self, name: &str, text: &str, quoted: &str) -> Result<(), String> {
+        if let Some(key) = keys::find(name) {
+            store(key, &mut self.config, name, text, quoted)?;
+        } else {
+            let (id, key) = keys::find_in_network(name).ok_or_else(|| unknown(name))?;
+            store(key, self.config.network_listener_mut(&id), name, text, quoted)?;
         }
-        self.given.push(key.name);
+        self.given.insert(name.to_owned());
         Ok(())
     }
 }
@@ -159,7 +164,11 @@ fn pasted_character(line: &str) -> Option<&'static str> {
 }
 
 fn is_section(name: &str) -> bool {
-    KEYS.iter().any(|key| key.name.strip_prefix(name).is_some_and(|rest| rest.starts_with('.')))
+    let is_in_network = name.split('.').next() == Some("network");
+    (is_in_network && keys::find_in_network(name).is_none())
+        || KEYS
+            .iter()
+            .any(|key| key.name.strip_prefix(name).is_some_and(|rest| rest.starts_with('.')))
 }
 
 /// Converts a TOML value to the text form that its environment variable would have.
@@ -176,13 +185,28 @@ fn as_text(value: &toml::Value) -> Option<String> {
     }
 }
 
-fn not_allowed(key: &Key, value: &str) -> String {
+fn store<T>(
+    key: &Key<T>,
+    owner: &mut T,
+    name: &str,
+    text: &str,
+    quoted: &str,
+) -> Result<(), String> {
+    if (key.put)(owner, text) {
+        return Ok(());
+    }
     let hint = key.hint.map(|hint| format!("; use {hint}")).unwrap_or_default();
-    let value = if key.is_sensitive { "***" } else { value };
-    format!("{} = {value} is not allowed: expected {}{hint}", key.name, key.allowed())
+    let value = if key.is_sensitive { "***" } else { quoted };
+    Err(format!("{name} = {value} is not allowed: expected {}{hint}", key.allowed()))
 }
 
 fn unknown(name: &str) -> String {
+    if name.starts_with("network.") {
+        let keys = Vec::from_iter(NETWORK_KEYS.iter().map(|key| key.name)).join(", ");
+        return format!(
+            "unknown key {name:?}, expected network.NAME.client or network.NAME.kafka with one of {keys}"
+        );
+    }
     let section = name.rsplit_once('.').map_or("", |(section, _)| section);
     let near: Vec<_> = KEYS
         .iter()
@@ -286,8 +310,18 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_rack_variable_sets_no_rack() {
+        assert_eq!(read(MINIMAL, &[("TIDELOG_RACK", "")]).unwrap().rack, None);
+    }
+
+    #[test]
     fn what_is_printed_reads_back() {
-        let mut config = read(MINIMAL, &[("TIDELOG_RACK", "r1")]).unwrap();
+        let variables = [
+            ("TIDELOG_RACK", "r1"),
+            ("TIDELOG_REPLICAS_RESPREAD_AFTER", "1h"),
+            ("TIDELOG_LISTENER_CLIENT_PROXY_FROM", "10.0.0.0/8,::1"),
+        ];
+        let mut config = read(MINIMAL, &variables).unwrap();
         config.limits.in_flight_bytes = ByteSize::mib(48);
         assert_eq!(read(&config.print(), &[]), Ok(config));
     }

@@ -2,8 +2,9 @@
 
 use std::fmt::Write;
 
-use super::Settings;
-use super::keys::KEYS;
+use super::keys::{KEYS, Key, NETWORK_KEYS, variable_of};
+use super::{NetworkListener, Settings};
+use crate::endpoint::Endpoint;
 
 const HEAD: &str = "# Broker configuration
 
@@ -25,10 +26,17 @@ effective configuration. This page is generated from the code.
 /// Generates `docs/config.md`, the reference of all keys.
 #[must_use]
 pub fn reference() -> String {
-    let defaults = Settings::default();
     let mut page = HEAD.to_owned();
-    for key in KEYS {
-        let shown = (key.show)(&defaults);
+    write_rows(&mut page, "", KEYS, &Settings::default());
+    let listener = NetworkListener::new(Endpoint::Client.into());
+    write_rows(&mut page, "network.NAME.PROTOCOL.", NETWORK_KEYS, &listener);
+    page
+}
+
+fn write_rows<T>(page: &mut String, prefix: &str, keys: &[Key<T>], defaults: &T) {
+    for key in keys {
+        let shown = (key.show)(defaults);
+        let name = format!("{prefix}{}", key.name);
         let default = match (key.required, shown.is_empty()) {
             (true, _) => "required".to_owned(),
             (false, true) => "none".to_owned(),
@@ -38,15 +46,14 @@ pub fn reference() -> String {
         writeln!(
             page,
             "| `{}` | {} | {default} | {} | {} | `{}` |",
-            key.name,
+            name,
             key.kind,
             allowed.unwrap_or_default(),
             key.text,
-            key.variable()
+            variable_of(&name)
         )
         .expect("writing to a string cannot fail");
     }
-    page
 }
 
 #[cfg(test)]
@@ -96,6 +103,10 @@ mod tests {
         oidc.jwks_ca = Some("f".into());
         oidc.jwks_token_file = Some("f".into());
         config.amqp_consumer_timeout = Some(crate::config::Span::ms(1_000));
+        config.respread.after = crate::config::Span::ms(1_000);
+        for key in KEYS.iter().filter(|key| key.name.ends_with("proxy_from")) {
+            assert!((key.put)(&mut config, "10.0.0.1"));
+        }
         config.journal.partitions_min = 1;
         config.transactions.timeout_max = crate::config::Span::ms(1_000);
         let mut fields = Vec::new();

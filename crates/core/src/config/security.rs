@@ -9,8 +9,8 @@ use tidelog_types::acl::{ANY_USER, validate_principal};
 use tidelog_types::user::ANONYMOUS_USER;
 
 use super::values::{Value, words};
-use super::{HostPort, Settings, TlsMode};
-use crate::endpoint::Endpoint;
+use super::{HostPort, ListenerTls, Settings, TlsMode};
+use crate::endpoint::{Endpoint, ListenerId};
 
 /// The keys in `security`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -148,7 +148,8 @@ impl Settings {
     /// Describes each listener that is open to the network, unless `security.insecure` is set.
     #[must_use]
     pub fn security_warnings(&self) -> Vec<String> {
-        [Endpoint::Client, Endpoint::Internal].iter().filter_map(|it| self.exposure(*it)).collect()
+        let tolerated = self.tls_of_listeners().filter(|(id, _)| may_be_exposed(id));
+        tolerated.filter_map(|(id, tls)| self.exposure(&id, tls)).collect()
     }
 
     /// Describes the first key that is missing, or a listener that would defeat the others.
@@ -174,41 +175,34 @@ impl Settings {
                  client that reaches {internal} could bypass the ACLs"
             ));
         }
-        // Configurations with other exposed listeners have always been accepted.
-        let optional = self.optional_listeners().map(|(name, _)| name);
-        optional
-            .into_iter()
-            .find_map(|name| self.exposure(name))
-            .or_else(|| security.oidc.problem())
+        let mut others = self.tls_of_listeners().filter(|(id, _)| !may_be_exposed(id));
+        others.find_map(|(id, tls)| self.exposure(&id, tls)).or_else(|| security.oidc.problem())
     }
 
-    fn exposure(&self, name: Endpoint) -> Option<String> {
-        let (bind, tls) = match name {
-            Endpoint::Client => (&self.listener.client.bind, &self.tls.client),
-            Endpoint::Internal => (&self.listener.internal.bind, &self.tls.internal),
-            Endpoint::Kafka => (self.kafka.bind.as_ref()?, &self.tls.kafka),
-            Endpoint::Amqp => (self.amqp.bind.as_ref()?, &self.amqp.tls),
-            Endpoint::Sqs => (self.sqs.bind.as_ref()?, &self.sqs.tls),
-            Endpoint::Console => (self.console.bind.as_ref()?, &self.console.tls),
-            Endpoint::Registry => (self.registry.bind.as_ref()?, &self.registry.tls),
-            Endpoint::Http => return None,
-        };
+    fn exposure(&self, id: &ListenerId, tls: &ListenerTls) -> Option<String> {
+        let (name, section) = (id.endpoint, id.section());
+        let bind = &self.addresses_of(id).filter(|_| name != Endpoint::Http)?.bind;
         let is_enforced =
             name == Endpoint::Internal || self.security.authorization == AuthorizationMode::Enforce;
         let missing = match (tls.mode == TlsMode::Require, is_enforced) {
             _ if self.security.insecure || is_loopback(bind) => return None,
             (true, true) => return None,
             (true, false) => "security.authorization = enforce".to_owned(),
-            (false, true) => format!("listener.{name}.tls.mode = require"),
+            (false, true) => format!("{section}.tls.mode = require"),
             (false, false) => {
-                format!("listener.{name}.tls.mode = require and security.authorization = enforce")
+                format!("{section}.tls.mode = require and security.authorization = enforce")
             }
         };
         Some(format!(
-            "listener.{name}.bind = {bind} is open to the network: set {missing}, or accept the \
+            "{section}.bind = {bind} is open to the network: set {missing}, or accept the \
              risk with security.insecure = true"
         ))
     }
+}
+
+/// Whether an open listener causes only a warning. The first release accepted such configurations.
+fn may_be_exposed(id: &ListenerId) -> bool {
+    id.network.is_none() && matches!(id.endpoint, Endpoint::Client | Endpoint::Internal)
 }
 
 fn is_loopback(address: &HostPort) -> bool {

@@ -6,11 +6,12 @@ use std::path::Path;
 
 use serde::Serialize;
 
+use super::proxies::ProxyConfig;
 use super::{
-    Config, ConfigError, HostPort, ListenerConfig, ListenerTls, OptionalListener, SecurityConfig,
-    Span, TlsConfig, check, load,
+    Config, ConfigError, HostPort, ListenerConfig, ListenerTls, NetworkListener, OptionalListener,
+    SecurityConfig, Span, TlsConfig, check, load,
 };
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, ListenerId};
 
 /// Every key of `docs/config.md`. It dereferences to [`Config`].
 ///
@@ -43,6 +44,25 @@ pub struct Settings {
     pub console_host: Option<String>,
     /// The keys in `listener.registry`.
     pub registry: OptionalListener,
+    /// The listeners in `network`, sorted by section.
+    pub networks: Vec<NetworkListener>,
+    /// `replicas.respread_after`.
+    pub respread: RespreadConfig,
+    pub(super) proxies: ProxyConfig,
+}
+
+/// When the controller spreads replicas over the racks again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RespreadConfig {
+    /// How long the set of live brokers must be stable first. Zero turns this off.
+    pub after: Span,
+}
+
+impl Default for RespreadConfig {
+    fn default() -> Self {
+        Self { after: Span::ms(600_000) }
+    }
 }
 
 /// The limits of transactions.
@@ -147,6 +167,17 @@ impl Settings {
             let keys = toml::to_string(value).expect("every value can be serialized as TOML");
             format!("\n[{name}]\n{keys}")
         }
+        /// Adds a key to a section, if that is printed.
+        fn insert(text: &mut String, section: &str, key: &str, value: &impl Serialize) {
+            let line = toml::to_string(&BTreeMap::from([(key, value)]));
+            let head = format!("\n[{section}]\n");
+            if let Some(at) = text.find(&head) {
+                text.insert_str(
+                    at + head.len(),
+                    &line.expect("every value can be serialized as TOML"),
+                );
+            }
+        }
         let mut text = self.config.print();
         for (name, listener) in self.optional_listeners() {
             text.extend(listener.map(|listener| section(&format!("listener.{name}"), &listener)));
@@ -159,10 +190,18 @@ impl Settings {
                 text += &format!("consumer_timeout = \"{timeout}\"\n");
             }
         }
-        for (name, tls) in self.all_tls() {
+        text.extend(self.networks.iter().map(|it| section(&it.id.section(), it)));
+        for (id, tls) in self.all_tls() {
             if *tls != ListenerTls::default() {
-                text += &section(&format!("listener.{name}.tls"), tls);
+                text += &section(&format!("{}.tls", id.section()), tls);
             }
+            let proxies = self.proxies_of(&id);
+            if id.network.is_none() && !proxies.is_empty() {
+                insert(&mut text, &id.section(), "proxy_from", &proxies);
+            }
+        }
+        if self.respread != RespreadConfig::default() {
+            insert(&mut text, "replicas", "respread_after", &self.respread.after);
         }
         if self.journal != JournalConfig::default() {
             text += &section("journal", &self.journal);
@@ -182,9 +221,8 @@ impl Settings {
     }
 
     /// The TLS settings of each listener that is turned on.
-    pub(crate) fn tls_of_listeners(&self) -> impl Iterator<Item = (Endpoint, &ListenerTls)> {
-        let optional = self.optional_listeners();
-        self.all_tls().filter(move |(name, _)| !optional.contains(&(*name, None)))
+    pub(crate) fn tls_of_listeners(&self) -> impl Iterator<Item = (ListenerId, &ListenerTls)> {
+        self.all_tls().filter(|(id, _)| self.addresses_of(id).is_some())
     }
 }
 

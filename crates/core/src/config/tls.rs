@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use super::values::{Value, words};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, ListenerId};
 
 /// The TLS settings of the gRPC, HTTP and Kafka listeners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -85,13 +85,14 @@ impl ListenerTls {
     }
 
     /// Describes the first key that is missing or would have no effect.
-    pub(super) fn problem(&self, name: Endpoint) -> Option<String> {
+    pub(super) fn problem(&self, id: &ListenerId) -> Option<String> {
+        let (name, section) = (id.endpoint, id.section());
         if self.mode == TlsMode::Off {
             return None;
         }
         let verifies = name == Endpoint::Internal || !self.client_auth.is_none();
         let missing = |key: &str, with: String| {
-            Some(format!("listener.{name}.tls.{key} is missing: it is required with {with}"))
+            Some(format!("{section}.tls.{key} is missing: it is required with {with}"))
         };
         let mode = format!("tls.mode = {}", self.mode.word());
         match (&self.cert, &self.key, &self.client_ca) {
@@ -103,7 +104,7 @@ impl ListenerTls {
             }
             // An operator who sets only the CA probably believes that clients are being verified.
             (_, _, Some(_)) if !verifies => Some(format!(
-                "listener.{name}.tls.client_ca has no effect: set tls.client_auth to optional or \
+                "{section}.tls.client_ca has no effect: set tls.client_auth to optional or \
                  required"
             )),
             _ => None,
@@ -188,9 +189,10 @@ mod tests {
         let settings = load(&format!("{DEFAULTS} {}", binds.join(" "))).unwrap();
         for (name, tls) in settings.all_tls() {
             let is_covered = tls.mode == TlsMode::Require && *tls == settings.tls.client;
-            assert_eq!(is_covered, name != Endpoint::Internal, "{name}");
+            assert_eq!(is_covered, name.endpoint != Endpoint::Internal, "{name}");
         }
         assert_eq!(load(DEFAULTS).unwrap().amqp.tls, ListenerTls::default());
+        load(&format!("{DEFAULTS} AMQP_TLS_MODE=accept")).expect("AMQP is off, and has no error");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::keys::{KEYS, Key};
+use super::keys::{self, KEYS, Key};
 
 const PREFIX: &str = "TIDELOG_";
 
@@ -64,7 +64,11 @@ pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<Unknown
     known.extend(CLI.map(|name| format!("{PREFIX}{name}")));
     let unknown = |name: String| {
         let rest = name.strip_prefix(PREFIX)?;
-        if known.contains(&name) || is_tooling(rest) || is_service_link(&name) {
+        if known.contains(&name)
+            || keys::name_of_variable(&name).is_some()
+            || is_tooling(rest)
+            || is_service_link(&name)
+        {
             return None;
         }
         Some(UnknownVariable { suggestion: closest(rest, &known), name })

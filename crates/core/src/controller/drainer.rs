@@ -1,5 +1,5 @@
-//! Moves replicas off brokers that are being drained or have been down too long, a few partitions
-//! at a time.
+//! Moves replicas off brokers that are being drained or have been down too long, and out of a rack
+//! that holds too many of a partition's, a few partitions at a time.
 //!
 //! Only the controller acts. Progress is stored in the metadata, so the next controller continues
 //! the work.
@@ -11,14 +11,14 @@ use std::time::Duration;
 use tidelog_raft::Role;
 use tidelog_state::metadata::{
     Broker, Command, Machine, Partition, Plan, PlanInputs, REPLICATION_FACTOR_DEFAULT_MAX,
-    evacuate, widen,
+    evacuate, respread, widen,
 };
 use tidelog_types::{BrokerId, NodeId, TopicId};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::cluster::Cluster;
-use crate::config::Config;
+use crate::config::Settings;
 use crate::replicas::reassignment::{format_ids, is_settled};
 
 /// How often the controller checks for replicas to move.
@@ -32,13 +32,16 @@ const MOVING_MAX: usize = 16;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the drain loop until the broker stops.
-pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
+pub(crate) async fn follow(cluster: Arc<Cluster>, config: Settings) {
+    // The live brokers, and since when they have been the same.
+    let mut stable: Option<(BTreeSet<BrokerId>, Instant)> = None;
     let rebuild_after = Some(config.replicas.rebuild_after.0).filter(|after| !after.is_zero());
     loop {
         cluster.node.ticker().tick(POLL_INTERVAL).await;
         let now = *cluster.metadata.leadership().borrow();
         if now.role != Role::Leader || !now.ready {
             cluster.down_brokers.send_replace(None);
+            stable = None;
             continue;
         }
         let live = cluster.live_brokers();
@@ -53,7 +56,43 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Config) {
         lost.extend(declared_lost);
         drain(&cluster, &live, &lost).await;
         widen_coordinators(&cluster, &live, &lost).await;
+        stable.take_if(|(brokers, _)| *brokers != live);
+        let (_, since) = stable.get_or_insert_with(|| (live.clone(), Instant::now()));
+        let respread_after = config.respread.after.0;
+        if !respread_after.is_zero()
+            && since.elapsed() >= respread_after
+            && !spread_over_racks(&cluster, &live, &lost).await
+        {
+            *since = Instant::now();
+        }
     }
+}
+
+/// Starts to move partitions that depend on one rack, such as those that were created during the outage
+/// of another. Returns whether more of them may need to move.
+async fn spread_over_racks(
+    cluster: &Cluster,
+    live: &BTreeSet<BrokerId>,
+    lost: &BTreeSet<BrokerId>,
+) -> bool {
+    let machine = cluster.machine();
+    if machine.racks().len() < 2 {
+        return false;
+    }
+    let (takers, bytes) = (eligible_brokers(cluster, &machine, live), BTreeMap::new());
+    if respread(&machine, PlanInputs { takers: &takers, bytes: &bytes, moves_max: 1 })
+        .moves
+        .is_empty()
+    {
+        return false;
+    }
+    if cluster.refresh().await.is_ok() {
+        let plan = |machine: &Machine, _: &BTreeSet<BrokerId>, inputs: PlanInputs<'_>| {
+            respread(machine, inputs)
+        };
+        move_some(cluster, live, lost, "spread replicas over racks", plan).await;
+    }
+    true
 }
 
 /// Raises the group coordinators' replication factor to the default once there are enough brokers.

@@ -113,7 +113,7 @@ fn candidates(cluster: &Cluster, machine: &Machine) -> Vec<Candidate> {
 /// A voter stays a voter, even if it is down, unless it has left the cluster or there are too many
 /// voters. Only live brokers are promoted, and only so many that the number of voters is odd. A
 /// draining broker remains a voter only if fewer than three other brokers can vote, or in place of
-/// a voter that is down.
+/// a voter that is down. Otherwise a voter gives up its vote only to spread the voters over more racks.
 fn target(brokers: &[Candidate], voters: &BTreeSet<NodeId>) -> Target {
     let votes = |one: &&Candidate| voters.contains(&one.node);
     let (mut kept, others): (Vec<&Candidate>, Vec<&Candidate>) = brokers.iter().partition(votes);
@@ -141,10 +141,27 @@ fn target(brokers: &[Candidate], voters: &BTreeSet<NodeId>) -> Target {
             *gone = one;
         }
     }
+    let is_steady = |one: &&Candidate| one.is_live && voters.contains(&one.node);
+    if chosen.len() == voters.len() && chosen.iter().all(is_steady) {
+        swap_by_rack(&mut chosen, &fresh);
+    }
     let voters: BTreeSet<NodeId> = chosen.iter().map(|one| one.node).collect();
     let follows = |one: &&Candidate| one.is_registered && !voters.contains(&one.node);
     let learners = brokers.iter().filter(follows).map(|one| one.node).collect();
     Target { voters, learners }
+}
+
+/// Replaces one voter in the rack with the most voters, if that spreads them more evenly.
+fn swap_by_rack<'a>(chosen: &mut [&'a Candidate], fresh: &[&'a Candidate]) {
+    let voters_beside = |one: &Candidate| {
+        chosen.iter().filter(|other| one.rack.is_some() && other.rack == one.rack).count()
+    };
+    let crowded = (0..chosen.len()).max_by_key(|at| (voters_beside(chosen[*at]), chosen[*at].node));
+    let Some(at) = crowded.filter(|_| !fresh.is_empty()) else { return };
+    let new = fresh[next_by_rack(chosen, fresh)];
+    if voters_beside(new) + 1 < voters_beside(chosen[at]) {
+        chosen[at] = new;
+    }
 }
 
 /// Picks the next broker to promote to voter, and returns its index in `fresh`. It picks from the
@@ -239,5 +256,16 @@ mod tests {
     fn votes_are_spread_over_racks() {
         let brokers = [within(1, "a"), within(2, "a"), within(3, "a"), within(4, "b")];
         assert_eq!(of(&brokers, &[1]).0, [1, 2, 4]);
+    }
+
+    #[test]
+    fn live_voters_are_swapped_one_at_a_time_until_no_rack_has_too_many() {
+        let racks = (1..).zip(["a", "a", "a", "a", "b", "b", "c"]);
+        let mut brokers: Vec<_> = racks.map(|(id, rack)| within(id, rack)).collect();
+        assert_eq!(of(&brokers, &[1, 2, 3, 4, 5]).0, [1, 2, 3, 5, 7]);
+        assert_eq!(of(&brokers, &[1, 2, 3, 5, 7]).0, [1, 2, 5, 6, 7]);
+        assert_eq!(of(&brokers, &[1, 2, 5, 6, 7]).0, [1, 2, 5, 6, 7]);
+        brokers[0].is_live = false;
+        assert_eq!(of(&brokers, &[1, 2, 3, 4, 5]).0, [1, 2, 3, 4, 5]);
     }
 }

@@ -130,6 +130,14 @@ impl Call for DescribeGroupRequest {
         }
     }
 
+    fn locate(response: &mut DescribeGroupResponse, session: &Session) {
+        let listener = crate::ListenerId::new(Endpoint::Client, session.caller().network.clone());
+        if let Some(cluster) = session.core.running() {
+            response.coordinator =
+                response.coordinator.take().map(|it| cluster.locate(it, &listener));
+        }
+    }
+
     fn group_id(&self) -> &str {
         &self.group_id
     }
@@ -146,7 +154,8 @@ impl Call for DescribeGroupRequest {
         // Give the coordinator's address on the client listener. A forwarded call arrives on the
         // internal listener, whose address is of no use to the client.
         let coordinator = led.cluster.leader_hint(led.coordinator.id());
-        let coordinator = coordinator.map(|hint| led.cluster.locate(hint, Endpoint::Client));
+        let coordinator =
+            coordinator.map(|hint| led.cluster.locate(hint, &Endpoint::Client.into()));
         Ok(DescribeGroupResponse {
             group_id: group.to_string(),
             state: state(&known).into(),

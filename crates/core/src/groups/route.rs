@@ -40,6 +40,9 @@ pub(crate) trait Call: Rpc + 'static {
     /// Removes the topics that the caller may not describe from a response.
     fn hide_unauthorized(_response: &mut Self::Response, _session: &Session) {}
 
+    /// Replaces the addresses in a response with those on the caller's network.
+    fn locate(_response: &mut Self::Response, _session: &Session) {}
+
     /// How long the coordinator may hold the call before it responds.
     fn wait(&self) -> Duration {
         Duration::ZERO
@@ -99,6 +102,7 @@ pub(crate) async fn to_coordinator<C: Call>(
         }
     };
     C::hide_unauthorized(&mut response, session);
+    C::locate(&mut response, session);
     Ok(response)
 }
 

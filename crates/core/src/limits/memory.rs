@@ -68,8 +68,8 @@ pub fn total_memory_bytes_max(settings: &Settings) -> u64 {
 /// The buffers of all TLS connections. The listeners for clients share `limits.connections`.
 fn tls_bytes(settings: &Settings) -> u64 {
     let (mut clients, mut others) = (0, 0);
-    for (name, _) in settings.tls_of_listeners().filter(|(_, tls)| tls.mode != TlsMode::Off) {
-        match name {
+    for (id, _) in settings.tls_of_listeners().filter(|(_, tls)| tls.mode != TlsMode::Off) {
+        match id.endpoint {
             Endpoint::Internal => others += INTERNAL_CONNECTIONS_MAX,
             Endpoint::Http => others += HTTP_CONNECTIONS_MAX,
             _ => clients = settings.limits.connections as usize,

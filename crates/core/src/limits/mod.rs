@@ -164,6 +164,12 @@ pub const LIST_TOPICS_DEFAULT: usize = 1_000;
 /// The largest page size of `ListTopics`.
 pub const LIST_TOPICS_MAX: usize = 10_000;
 
+/// The most networks of a broker, apart from the default one.
+pub const NETWORKS_MAX: usize = 4;
+
+/// The longest header of the PROXY protocol, in bytes.
+pub const PROXY_HEADER_BYTES_MAX: usize = 4 << 10;
+
 /// The most topics in one request that changes topics.
 pub const ADMIN_TOPICS_MAX: usize = 100;
 

@@ -120,6 +120,7 @@ families! {
         REPLICAS_OUT: Gauge "tidelog_replicas_out" [], "Replicas that are offline because of corruption or a disk failure.";
         PARTITIONS_LED: Gauge "tidelog_partitions_led" [], "Partitions and group coordinators that this broker leads and serves.";
         UNDER_REPLICATED: Gauge "tidelog_partitions_under_replicated" [], "Partitions led by this broker that have an unreachable or lagging replica.";
+        RACK_DEPENDENT: Gauge "tidelog_rack_dependent_raft_groups" [], "Partitions, coordinators and the metadata, if they would lose their majority with one rack. Only the controller counts them, and only in a cluster with several racks.";
         LEADERLESS: Gauge "tidelog_partitions_leaderless" [], "Replicas on this broker that know of no live leader, or that lead without a quorum. Their partitions cannot be written or read.";
         LOG_BYTES: Gauge "tidelog_log_bytes" [], "Bytes of all replicas on disk.";
         UNSHOWN: Gauge "tidelog_replicas_unshown" [], "Replicas omitted from the per-partition metrics because the broker hosts more replicas than it reports on (docs/limits.md).";

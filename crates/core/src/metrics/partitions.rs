@@ -8,6 +8,7 @@ use super::page::Page;
 use crate::cluster::Cluster;
 use crate::limits;
 use crate::operations::health::is_under_replicated;
+use crate::operations::placement::rack_dependents;
 
 /// How many replicas are read before the task yields to the runtime.
 const REPLICAS_PER_YIELD: usize = 256;
@@ -70,6 +71,12 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
     page.one(&m::REPLICAS_OUT, out);
     page.one(&m::PARTITIONS_LED, led);
     page.one(&m::UNDER_REPLICATED, under);
+    let dependents =
+        (cluster.controller() == Some(cluster.me)).then(|| rack_dependents(cluster, &machine));
+    page.one(
+        &m::RACK_DEPENDENT,
+        dependents.unwrap_or_default().values().map(Vec::len).sum::<usize>(),
+    );
     page.one(&m::LEADERLESS, leaderless);
     page.one(&m::LOG_BYTES, bytes);
     page.one(&m::UNSHOWN, unshown);

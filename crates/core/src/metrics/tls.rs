@@ -8,7 +8,7 @@ use crate::tls::{Tls, TlsListener};
 
 pub(super) fn show(page: &mut Page, tls: &Tls) {
     let each = |value: fn(&TlsListener) -> u64| {
-        tls.listeners().map(move |listener| ([listener.name().as_str()], value(listener)))
+        tls.listeners().map(move |listener| ([listener.label()], value(listener)))
     };
     page.many(&m::TLS_EXPIRY, each(|listener| seconds(listener.chain().not_after())));
     page.many(&m::TLS_RENEWAL, each(|listener| seconds(listener.chain().renew_by())));

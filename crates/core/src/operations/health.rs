@@ -196,16 +196,18 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         one_way_links: one_way,
         awaited_brokers: problems.awaited,
         queue_warnings: problems.queue_warnings,
+        placement_warnings: super::placement::warnings(cluster),
         ..ClusterHealthResponse::default()
     }
 }
 
 /// Reports the cluster as degraded if this broker cannot reload its certificates.
 fn with_tls_problems(mut health: ClusterHealthResponse, tls: &Tls) -> ClusterHealthResponse {
-    for (name, problem) in tls.listeners().filter_map(|it| Some((it.name(), it.problem()?))) {
+    for (section, problem) in
+        tls.listeners().filter_map(|it| Some((it.id().section(), it.problem()?)))
+    {
         let broker = health.broker_id;
-        health.summary +=
-            &format!("; broker {broker} cannot reload listener.{name}.tls: {problem}");
+        health.summary += &format!("; broker {broker} cannot reload {section}.tls: {problem}");
         if health.status() == HealthStatus::Healthy {
             health.set_status(HealthStatus::Degraded);
         }

@@ -6,6 +6,7 @@ pub(crate) mod health;
 mod moves;
 mod outages;
 pub(crate) mod partitions;
+pub(crate) mod placement;
 pub(crate) mod rebalance;
 mod recover;
 mod replication_factor;

@@ -72,7 +72,7 @@ impl Session {
         let gone = |_| cluster.not_leader(group);
         let now = *leadership.wait_for(moved).await.map_err(gone)?;
         let leader = now.leader.unwrap_or(to).broker;
-        let address = cluster.address(leader, self.listener());
+        let address = cluster.address(leader, &self.listener());
         Ok(LeaderHint::new(leader, address, now.term.to_leader_epoch()))
     }
 

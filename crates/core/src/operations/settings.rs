@@ -11,7 +11,7 @@ use tracing::info;
 
 use crate::auth::{Operation, Resource};
 use crate::config::{self, ClientAuth, TlsMode};
-use crate::{Endpoint, Error, Session, invalid, limits};
+use crate::{Endpoint, Error, ListenerId, Session, invalid, limits};
 
 impl Session {
     pub(crate) async fn handle_describe_configuration(
@@ -22,13 +22,13 @@ impl Session {
         let mut settings = self.core.config.clone();
         settings.security.admin_token_sha256.clear();
         let (broker_id, toml) = (settings.broker().0, settings.print());
-        let tls = settings.tls_of_listeners().map(|(name, config)| self.describe_tls(name, config));
+        let tls = settings.tls_of_listeners().map(|(id, config)| self.describe_tls(&id, config));
         Ok(DescribeConfigurationResponse { broker_id, toml, tls: tls.collect() })
     }
 
-    fn describe_tls(&self, name: Endpoint, config: &config::ListenerTls) -> ListenerTls {
-        let listener = self.core.tls.listeners().find(|listener| listener.name() == name);
-        let client_auth = match (config.mode, name) {
+    fn describe_tls(&self, id: &ListenerId, config: &config::ListenerTls) -> ListenerTls {
+        let listener = self.core.tls.listeners().find(|listener| listener.id() == id);
+        let client_auth = match (config.mode, id.endpoint) {
             (TlsMode::Off, _) => ClientAuth::None,
             (_, Endpoint::Internal) => ClientAuth::Required,
             _ => config.client_auth,
@@ -36,7 +36,7 @@ impl Session {
         let expires =
             listener.and_then(|it| it.chain().not_after().duration_since(UNIX_EPOCH).ok());
         ListenerTls {
-            listener: name.as_str().to_owned(),
+            listener: id.to_string(),
             mode: config.mode.word().to_owned(),
             client_auth: client_auth.word().to_owned(),
             expires_ms: expires.map(|since| since.as_millis() as u64),

@@ -1,5 +1,5 @@
-//! `CanStop`: checks whether every Raft group keeps its majority if a broker stops. Each leader
-//! checks its own Raft groups from its followers' progress. A Raft group with no responding leader
+//! `CanStop`: checks whether every Raft group keeps its majority if a broker or a rack stops. Each
+//! leader checks its own Raft groups from its followers' progress. A Raft group with no responding leader
 //! also counts as at risk.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use tracing::warn;
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::request::{topic_name, unknown_broker};
-use crate::{Session, limits};
+use crate::{Session, invalid, limits};
 
 /// How long a follower has to catch up with the entries that were already committed when the
 /// `CanStop` request arrived.
@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long another broker may take to check the Raft groups that it leads.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The results of a `CanStop` check, for the Raft groups that have a voter on the broker to be
+/// The results of a `CanStop` check, for the Raft groups that have a voter on a broker to be
 /// stopped.
 #[derive(Debug, Default)]
 struct StopCheck {
@@ -45,25 +45,22 @@ impl Session {
     ) -> Result<CanStopResponse, Error> {
         self.authorize(Operation::Describe, Resource::Cluster)?;
         let cluster = self.core.cluster()?;
-        let broker = BrokerId(request.broker_id);
         if !self.may_forward() {
-            let found = check_local(&cluster, broker).await;
+            let found = check_local(&cluster, &stopping(&cluster, &request)).await;
             let led = found.led.iter().map(|group| group.to_bytes().to_vec().into()).collect();
-            return Ok(CanStopResponse { led, ..response(&cluster, broker, &found, usize::MAX) });
+            return Ok(CanStopResponse { led, ..response(&cluster, &request, &found, usize::MAX) });
         }
         let caught_up = cluster.refresh().await;
-        let machine = cluster.machine();
-        if machine.broker(broker).is_none() {
-            return Err(unknown_broker(&machine, broker));
-        }
+        check_exists(&cluster, &request)?;
+        let brokers = stopping(&cluster, &request);
         let others = cluster.live_brokers().into_iter().filter(|id| *id != cluster.me.broker);
-        let others = join_all(others.map(|other| check_remote(&cluster, other, broker)));
-        let (mut found, others) = tokio::join!(check_local(&cluster, broker), others);
+        let others = join_all(others.map(|other| check_remote(&cluster, other, &request)));
+        let (mut found, others) = tokio::join!(check_local(&cluster, &brokers), others);
         for other in others.into_iter().flatten() {
             found.led.extend(other.led);
             found.risks.extend(other.risks);
         }
-        for group in with_replica_on(&cluster, broker) {
+        for group in with_replica_on(&cluster, &brokers) {
             if !found.led.contains(&group) {
                 found.risks.insert(group, "it has no reachable leader".to_owned());
             }
@@ -71,24 +68,44 @@ impl Session {
         if let Err(error) = caught_up {
             found.risks.insert(RaftGroupId::METADATA, error.message);
         }
-        Ok(response(&cluster, broker, &found, limits::HEALTH_PARTITIONS_MAX))
+        Ok(response(&cluster, &request, &found, limits::HEALTH_PARTITIONS_MAX))
     }
 }
 
-/// The Raft groups that have a replica on `broker`, according to the metadata.
-fn with_replica_on(cluster: &Cluster, broker: BrokerId) -> Vec<RaftGroupId> {
+fn check_exists(cluster: &Cluster, request: &CanStopRequest) -> Result<(), Error> {
+    let (machine, broker) = (cluster.machine(), BrokerId(request.broker_id));
+    let racks = machine.racks();
+    match request.rack.as_str() {
+        "" if machine.broker(broker).is_none() => Err(unknown_broker(&machine, broker)),
+        rack if rack.is_empty() || racks.contains(rack) => Ok(()),
+        rack => Err(invalid(format!("no broker is in rack {rack:.100}: the racks are {racks:?}"))),
+    }
+}
+
+/// The brokers that the request asks about.
+fn stopping(cluster: &Cluster, request: &CanStopRequest) -> BTreeSet<BrokerId> {
+    if request.rack.is_empty() {
+        return BTreeSet::from([BrokerId(request.broker_id)]);
+    }
+    let machine = cluster.machine();
+    let in_rack = machine.brokers().filter(|broker| broker.rack.as_ref() == Some(&request.rack));
+    in_rack.map(|broker| broker.id).collect()
+}
+
+/// The Raft groups that have a replica on one of `brokers`, according to the metadata.
+fn with_replica_on(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> Vec<RaftGroupId> {
     let status = cluster.metadata.raft_status();
-    let votes = status.voters.iter().any(|voter| voter.broker == broker);
+    let votes = status.voters.iter().any(|voter| brokers.contains(&voter.broker));
     let machine = cluster.machine();
     let partitions = machine.live_partitions();
-    let partitions = partitions.filter(|(_, partition)| partition.brokers().contains(&broker));
+    let partitions = partitions.filter(|(_, partition)| !partition.brokers().is_disjoint(brokers));
     let partitions = partitions.map(|(group, _)| group);
     votes.then_some(RaftGroupId::METADATA).into_iter().chain(partitions).collect()
 }
 
 fn response(
     cluster: &Cluster,
-    broker: BrokerId,
+    request: &CanStopRequest,
     found: &StopCheck,
     most: usize,
 ) -> CanStopResponse {
@@ -99,12 +116,16 @@ fn response(
         reason: reason.clone(),
     };
     let (risks, groups) = (found.risks.len(), found.led.len());
+    let subject = match request.rack.as_str() {
+        "" => format!("broker {}", request.broker_id),
+        rack => format!("rack {rack:?}"),
+    };
     let summary = match risks {
         0 => {
-            format!("broker {broker} can stop: {groups} Raft groups keep their majority without it")
+            format!("{subject} can stop: {groups} Raft groups keep their majority without it")
         }
-        1 => format!("broker {broker} cannot stop: 1 Raft group would lose its majority"),
-        _ => format!("broker {broker} cannot stop: {risks} Raft groups would lose their majority"),
+        1 => format!("{subject} cannot stop: 1 Raft group would lose its majority"),
+        _ => format!("{subject} cannot stop: {risks} Raft groups would lose their majority"),
     };
     CanStopResponse {
         can_stop: risks == 0,
@@ -112,15 +133,23 @@ fn response(
         risks: found.risks.iter().take(most).map(risk).collect(),
         risk_count: risks as u32,
         led: Vec::new(),
+        rack: request.rack.clone(),
     }
 }
 
 /// Asks `other` to check the Raft groups that it leads. Returns `None` if it does not respond.
-async fn check_remote(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> Option<StopCheck> {
-    let reply =
-        cluster.forward(other, &CanStopRequest { broker_id: broker.0 }, RESPONSE_TIMEOUT).await;
+async fn check_remote(
+    cluster: &Cluster,
+    other: BrokerId,
+    request: &CanStopRequest,
+) -> Option<StopCheck> {
+    let reply = cluster.forward(other, request, RESPONSE_TIMEOUT).await;
     let reply =
         reply.inspect_err(|err| warn!(%other, %err, "cannot ask another broker whether its Raft groups would keep their majority")).ok()?;
+    // An older broker ignores the rack.
+    if reply.rack != request.rack {
+        return None;
+    }
     let group = |bytes: &bytes::Bytes| Some(RaftGroupId::from_bytes(bytes[..].try_into().ok()?));
     let machine = cluster.machine();
     let risk = |risk: StopRisk| {
@@ -137,7 +166,7 @@ async fn check_remote(cluster: &Cluster, other: BrokerId, broker: BrokerId) -> O
 }
 
 /// Checks the Raft groups that this broker leads.
-async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
+async fn check_local(cluster: &Arc<Cluster>, brokers: &BTreeSet<BrokerId>) -> StopCheck {
     let (hosted, machine) = (cluster.hosted.all(), cluster.machine());
     let groups = hosted.iter().map(|replica| replica.group).chain([RaftGroupId::METADATA]);
     let led = groups.filter_map(|group| {
@@ -146,8 +175,8 @@ async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
         // that Raft group too: the broker that collects the results expects an answer for it, and
         // would otherwise conclude that it has no leader.
         let is_named =
-            || machine.partition(group).is_some_and(|one| one.brokers().contains(&broker));
-        let votes = status.voters.iter().any(|voter| voter.broker == broker) || is_named();
+            || machine.partition(group).is_some_and(|one| !one.brokers().is_disjoint(brokers));
+        let votes = status.voters.iter().any(|voter| brokers.contains(&voter.broker)) || is_named();
         let leads = status.leadership.role == Role::Leader && status.leadership.ready;
         (votes && leads).then(|| (group, status.committed.map_or(LogIndex::ZERO, |at| at.index)))
     });
@@ -161,7 +190,7 @@ async fn check_local(cluster: &Arc<Cluster>, broker: BrokerId) -> StopCheck {
         for (group, committed) in &open {
             let gone = "its leader's replica was taken offline or removed during the check";
             let risk = match status(cluster, *group) {
-                Some(now) => risk(&now, cluster.me, broker, *committed, asked.elapsed(), &live),
+                Some(now) => risk(&now, cluster.me, brokers, *committed, asked.elapsed(), &live),
                 None => Some(gone.to_owned()),
             };
             if let Some(risk) = risk {
@@ -183,7 +212,7 @@ fn status(cluster: &Cluster, group: RaftGroupId) -> Option<RaftStatus> {
     cluster.hosted.find(group)?.raft_status()
 }
 
-/// Explains why a Raft group would lose its majority without `broker`. Returns `None` if the
+/// Explains why a Raft group would lose its majority without `brokers`. Returns `None` if the
 /// majority would remain.
 ///
 /// A follower that has just crashed still looks caught up. So a follower counts towards the
@@ -191,13 +220,13 @@ fn status(cluster: &Cluster, group: RaftGroupId) -> Option<RaftStatus> {
 fn risk(
     status: &RaftStatus,
     me: NodeId,
-    broker: BrokerId,
+    brokers: &BTreeSet<BrokerId>,
     committed: LogIndex,
     asked: Duration,
     live: &BTreeSet<NodeId>,
 ) -> Option<String> {
     let (mut in_sync, mut missing) = (0, Vec::new());
-    for voter in status.voters.iter().filter(|voter| voter.broker != broker) {
+    for voter in status.voters.iter().filter(|voter| !brokers.contains(&voter.broker)) {
         let matched = status.matched.get(voter).copied().flatten().unwrap_or(LogIndex::ZERO);
         let responds = status.silent.get(voter).is_some_and(|silent| *silent < asked);
         let id = voter.broker;
@@ -250,7 +279,7 @@ mod tests {
 
     fn needs(status: &RaftStatus, broker: u32, live: &[u32]) -> Option<String> {
         let live = live.iter().map(|id| node(*id)).collect();
-        risk(status, node(1), BrokerId(broker), LogIndex(10), ASKED, &live)
+        risk(status, node(1), &BTreeSet::from([BrokerId(broker)]), LogIndex(10), ASKED, &live)
     }
 
     #[test]

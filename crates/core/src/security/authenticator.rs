@@ -36,7 +36,10 @@ pub struct Transport {
 pub struct Authenticator {
     pub(super) core: Arc<Core>,
     listener: Endpoint,
+    network: Option<Arc<str>>,
     pub(super) transport: Transport,
+    /// Whether the connection may carry secrets.
+    is_private: bool,
     /// The last login, with a hash of its credentials. gRPC sends them with every call, and
     /// verifying a password each time would be too slow. The cache is per connection, so that it
     /// cannot be used to guess another client's password at full speed.
@@ -86,7 +89,23 @@ impl Authenticator {
     pub fn new(core: Arc<Core>, listener: Endpoint, mut transport: Transport) -> Self {
         assert_ne!(listener, Endpoint::Internal, "brokers authenticate with TLS alone");
         transport.host = transport.host.map(|host| host.to_canonical());
-        Self { core, listener, transport, cached: Mutex::default(), slot: Mutex::default() }
+        let (cached, slot) = Default::default();
+        let is_private = transport.is_private();
+        Self { core, listener, network: None, transport, is_private, cached, slot }
+    }
+
+    /// Names the network of the listener. Its clients get the brokers' addresses on that network.
+    #[must_use]
+    pub fn on_network(self, network: Option<Arc<str>>) -> Self {
+        Self { network, ..self }
+    }
+
+    /// Names the load balancer that the connection comes from, if its header gave the client's address.
+    /// The hop from there decides whether plaintext may carry secrets.
+    #[must_use]
+    pub fn through_proxy(self, proxy: Option<IpAddr>) -> Self {
+        let host = proxy.map(|proxy| proxy.to_canonical()).or(self.transport.host);
+        Self { is_private: Transport { host, ..self.transport.clone() }.is_private(), ..self }
     }
 
     /// Whether the client would be rejected unless it sends credentials.
@@ -140,7 +159,7 @@ impl Authenticator {
     /// # Errors
     /// If this connection may not carry secrets, or the session's credential is no longer valid.
     pub fn resume(&self, session: &Session) -> Result<Session, Error> {
-        if !self.transport.is_private() {
+        if !self.is_private {
             return Err(Error::new(
                 ErrorCode::Unauthenticated,
                 "sessions are accepted only over TLS",
@@ -221,7 +240,7 @@ impl Authenticator {
 
     /// Rejects a secret that crossed the network in plaintext, so that the mistake is noticed.
     fn check_transport(&self) -> Result<(), Failure> {
-        if self.transport.is_private() {
+        if self.is_private {
             return Ok(());
         }
         Err(Failure::rejected("passwords and tokens are accepted only over TLS"))
@@ -332,7 +351,15 @@ impl Authenticator {
     }
 
     fn session(&self, login: Arc<Login>, client_id: &str) -> Session {
-        Session::for_client(&self.core, self.listener, &self.transport, login, client_id)
+        let listener = crate::ListenerId::new(self.listener, self.network.clone());
+        Session::for_client(
+            &self.core,
+            listener,
+            self.transport.host,
+            self.is_private,
+            login,
+            client_id,
+        )
     }
 }
 

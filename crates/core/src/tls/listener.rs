@@ -19,12 +19,14 @@ use super::PeerCertificate;
 use super::warnings::Warnings;
 use crate::config::{ClientAuth, ListenerTls, Settings, TlsMode};
 use crate::counters::{Counter, Gauge};
-use crate::{Endpoint, GaugeGuard, StartError, limits};
+use crate::{Endpoint, GaugeGuard, ListenerId, StartError, limits};
 
 /// A listener whose `tls.mode` is not `off`.
 #[derive(Debug)]
 pub struct TlsListener {
-    name: Endpoint,
+    id: ListenerId,
+    /// The name of `id`, for metrics and logs.
+    label: String,
     mode: TlsMode,
     acceptor: Acceptor,
     /// Why the last reload failed, if it did.
@@ -56,27 +58,38 @@ pub enum Negotiated {
 impl TlsListener {
     /// Reads the files of each listener that uses TLS, which blocks.
     pub fn read_all(settings: &Settings) -> impl Iterator<Item = Result<Self, StartError>> {
-        settings.tls_of_listeners().filter(|(_, tls)| tls.mode != TlsMode::Off).map(
-            |(name, tls)| {
-                let acceptor = Acceptor::read(name, tls, settings.broker_id);
-                Ok(Self {
-                    name,
-                    mode: tls.mode,
-                    acceptor: acceptor
-                        .map_err(|problem| StartError::Tls { endpoint: name, problem })?,
-                    problem: Mutex::default(),
-                    plaintext_connections: Arc::default(),
-                    rejected_connections: Counter::default(),
-                    warnings: Warnings::default(),
-                })
-            },
-        )
+        settings.tls_of_listeners().filter(|(_, tls)| tls.mode != TlsMode::Off).map(|(id, tls)| {
+            let failed = |problem| match id.network {
+                None => StartError::Tls { endpoint: id.endpoint, problem },
+                Some(_) => StartError::NetworkTls { listener: id.clone(), problem },
+            };
+            Ok(Self {
+                acceptor: Acceptor::read(id.endpoint, tls, settings.broker_id).map_err(failed)?,
+                label: id.to_string(),
+                id,
+                mode: tls.mode,
+                problem: Mutex::default(),
+                plaintext_connections: Arc::default(),
+                rejected_connections: Counter::default(),
+                warnings: Warnings::default(),
+            })
+        })
     }
 
-    /// The listener's name.
+    /// The listener's protocol.
     #[must_use]
     pub const fn name(&self) -> Endpoint {
-        self.name
+        self.id.endpoint
+    }
+
+    /// The listener's protocol and network.
+    #[must_use]
+    pub const fn id(&self) -> &ListenerId {
+        &self.id
+    }
+
+    pub(crate) fn label(&self) -> &str {
+        &self.label
     }
 
     /// The certificate that new connections get.
@@ -101,16 +114,8 @@ impl TlsListener {
     /// reject the broker. Other brokers don't check host names.
     #[must_use]
     pub fn unnamed_host(&self, settings: &Settings) -> Option<String> {
-        let listener = match self.name {
-            Endpoint::Client => settings.listener.client.clone(),
-            Endpoint::Http => settings.listener.http.clone(),
-            Endpoint::Kafka => settings.kafka.listener()?,
-            Endpoint::Internal
-            | Endpoint::Amqp
-            | Endpoint::Sqs
-            | Endpoint::Console
-            | Endpoint::Registry => return None,
-        };
+        let redirects = matches!(self.name(), Endpoint::Client | Endpoint::Http | Endpoint::Kafka);
+        let listener = settings.addresses_of(&self.id).filter(|_| redirects)?;
         let host = listener.advertised.unwrap_or(listener.bind).host;
         (!self.certificate().is_valid_for(&host)).then_some(host)
     }
@@ -137,7 +142,7 @@ impl TlsListener {
         // Later reads bypass this one-byte buffer.
         let mut io = BufReader::with_capacity(1, io);
         // A plaintext Kafka client may connect long before it sends its first request.
-        let may_idle = self.name == Endpoint::Kafka && self.mode != TlsMode::Require;
+        let may_idle = self.name() == Endpoint::Kafka && self.mode != TlsMode::Require;
         let idle_max =
             if may_idle { limits::KAFKA_IDLE_TIMEOUT } else { limits::HANDSHAKE_TIMEOUT };
         let Ok(Ok(&[first])) = timeout(idle_max, io.fill_buf()).await else {
@@ -164,7 +169,7 @@ impl TlsListener {
 
     fn reject(&self, peer: Option<SocketAddr>, err: &dyn std::fmt::Display) {
         self.rejected_connections.add(1);
-        let (listener, peer) = (self.name.as_str(), peer.map(tracing::field::display));
+        let (listener, peer) = (self.label(), peer.map(tracing::field::display));
         if self.warnings.allow() {
             warn!(listener, peer, %err, "rejected a connection");
         } else {
@@ -192,7 +197,7 @@ impl TlsListener {
         };
         let problem = reloaded.as_ref().err().map(ToString::to_string);
         let before = std::mem::replace(&mut *self.problem.locked(), problem.clone());
-        let listener = self.name.as_str();
+        let listener = self.label();
         match reloaded {
             Ok(true) => {
                 let expires = format_time(self.chain().not_after());

@@ -20,7 +20,7 @@ use self::connector::TlsConnector;
 pub use self::listener::{Negotiated, TlsListener};
 use self::revocation::Revocations;
 use crate::config::{Settings, TlsMode};
-use crate::{Endpoint, Environment, StartError};
+use crate::{Endpoint, Environment, ListenerId, StartError};
 
 /// The verified certificate of a connection's client, if it sent one. The gRPC front end attaches
 /// this to every request of the connection.
@@ -52,7 +52,7 @@ impl Tls {
         let tls = Self::read(settings)?;
         for listener in &tls.listeners {
             if let Some(host) = listener.unnamed_host(settings) {
-                let listener = listener.name().as_str();
+                let listener = listener.label();
                 warn!(listener, host, "the certificate is not valid for the advertised host");
             }
         }
@@ -72,10 +72,16 @@ impl Tls {
         Ok(Self { listeners: listeners.collect::<Result<_, _>>()?, ..Self::default() })
     }
 
-    /// The TLS state of a listener, or `None` if its mode is `off`.
+    /// Like [`Tls::listener_of`], on the default network.
     #[must_use]
     pub fn listener(&self, name: Endpoint) -> Option<Arc<TlsListener>> {
-        self.listeners.iter().find(|listener| listener.name() == name).cloned()
+        self.listener_of(&name.into())
+    }
+
+    /// The TLS state of a listener, or `None` if its mode is `off`.
+    #[must_use]
+    pub fn listener_of(&self, id: &ListenerId) -> Option<Arc<TlsListener>> {
+        self.listeners.iter().find(|listener| listener.id() == id).cloned()
     }
 
     pub(crate) fn listeners(&self) -> impl Iterator<Item = &TlsListener> {

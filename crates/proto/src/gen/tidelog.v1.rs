@@ -640,6 +640,10 @@ pub struct ClusterHealthResponse {
     /// some. At most 20. They don't affect `status`.
     #[prost(string, repeated, tag = "18")]
     pub queue_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One line for each rack whose loss would stop a Raft group, and for brokers that lack a rack or a
+    /// network that others have. They don't affect `status`.
+    #[prost(string, repeated, tag = "19")]
+    pub placement_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// AwaitedBroker is a broker whose absence keeps Raft groups without a leader. Another replica of
 /// each has discarded an incomplete write (a torn tail), and this broker may hold the only copy.
@@ -1056,12 +1060,15 @@ pub struct HostedReplica {
     #[prost(bool, tag = "4")]
     pub out_of_service: bool,
 }
-/// CanStopRequest names a broker.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+/// CanStopRequest names a broker or a rack.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CanStopRequest {
-    /// The broker to be stopped.
+    /// The broker to be stopped, unless `rack` is set.
     #[prost(uint32, tag = "1")]
     pub broker_id: u32,
+    /// The rack whose brokers are all to be stopped at once.
+    #[prost(string, tag = "2")]
+    pub rack: ::prost::alloc::string::String,
 }
 /// CanStopResponse reports which partitions would become unavailable without the broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1082,6 +1089,9 @@ pub struct CanStopResponse {
     /// response therefore covers. Each is 20 bytes: topic id and partition, big endian.
     #[prost(bytes = "bytes", repeated, tag = "5")]
     pub led: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The rack that was checked. A broker that leaves this empty is too old to check a rack.
+    #[prost(string, tag = "6")]
+    pub rack: ::prost::alloc::string::String,
 }
 /// StopRisk is a partition that needs the broker for its quorum.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -41,7 +41,9 @@ pub(in crate::console) fn health_json(health: &ClusterHealthResponse) -> Value {
         HealthStatus::Degraded => "degraded",
         _ => "unavailable",
     };
-    let warnings = Vec::from_iter(health.warnings.iter().chain(&health.queue_warnings));
+    let warnings = Vec::from_iter(
+        health.warnings.iter().chain(&health.queue_warnings).chain(&health.placement_warnings),
+    );
     json!({"status": status, "summary": health.summary, "warnings": warnings})
 }
 

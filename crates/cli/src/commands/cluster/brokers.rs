@@ -26,6 +26,9 @@ pub(crate) struct BrokerView {
     commit: Option<String>,
     feature_levels: Option<LevelsView>,
     addresses: Vec<AddressView>,
+    /// The address on the network that this command has connected to.
+    #[serde(skip)]
+    own_address: String,
 }
 
 /// The range of feature levels (like Kafka's `metadata.version`) that a broker supports.
@@ -97,6 +100,7 @@ pub(crate) async fn fetch(client: &Client) -> Result<Vec<BrokerView>, Failure> {
             feature_levels: levels
                 .map(|levels| LevelsView { min: levels.min.0, max: levels.max.0 }),
             addresses: broker.listeners.into_iter().map(address).collect(),
+            own_address: broker.address,
         }
     };
     Ok(cluster.brokers.into_iter().map(view).collect())
@@ -114,20 +118,22 @@ impl BrokerView {
         let mut status = vec![if self.alive { "alive" } else { "dead" }];
         status.extend((self.alive && self.controller).then_some("controller"));
         status.extend(self.draining.then_some("draining"));
+        let own = self.addresses.iter().find(|it| it.address == self.own_address);
+        let network = own.and_then(|it| it.listener.strip_prefix("client")).unwrap_or_default();
         vec![
             self.broker.to_string(),
             status.join(", "),
             or_dash(self.rack.as_ref()),
             self.leaders.to_string(),
             self.replicas.to_string(),
-            self.address("client"),
+            self.address(&format!("client{network}")),
             self.address("internal"),
             self.address("http"),
             self.incarnation.to_string(),
             or_dash(self.version.as_ref()),
             or_dash(self.commit.as_ref()),
             or_dash(self.feature_levels.as_ref().map(LevelsView::show)),
-            self.address("kafka"),
+            self.address(&format!("kafka{network}")),
         ]
     }
 

@@ -1,4 +1,4 @@
-//! `tidelog cluster can-stop`: checks whether a broker can be stopped safely right now.
+//! `tidelog cluster can-stop`: checks whether a broker or a rack can be stopped safely right now.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -26,8 +26,11 @@ pub(crate) struct CanStopArgs {
     /// ID of the broker to stop
     // The broker also reads its ID from `TIDELOG_BROKER_ID`, so a pre-stop hook in the broker's
     // container needs no shell to pass the ID.
-    #[arg(value_name = "ID", env = "TIDELOG_BROKER_ID")]
-    broker: u32,
+    #[arg(value_name = "ID", env = "TIDELOG_BROKER_ID", required_unless_present = "rack")]
+    broker: Option<u32>,
+    /// Check all brokers of this rack at once, instead of one broker
+    #[arg(long, value_name = "RACK", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    rack: Option<String>,
     /// Keep checking for up to this long, until the broker can be stopped
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
@@ -36,7 +39,8 @@ pub(crate) struct CanStopArgs {
 /// The result of the check.
 #[derive(Debug, Serialize)]
 struct StopCheck {
-    broker: u32,
+    broker: Option<u32>,
+    rack: Option<String>,
     can_stop: bool,
     summary: String,
     risk_count: u32,
@@ -61,7 +65,8 @@ pub(super) async fn run(globals: &Globals, args: &CanStopArgs) -> Result<ExitCod
     let response = poll(globals, args).await?;
     let risks = response.risks.into_iter();
     let check = StopCheck {
-        broker: args.broker,
+        broker: args.broker.filter(|_| args.rack.is_none()),
+        rack: args.rack.clone(),
         can_stop: response.can_stop,
         summary: response.summary,
         risk_count: response.risk_count,
@@ -89,7 +94,10 @@ async fn poll(globals: &Globals, args: &CanStopArgs) -> Result<CanStop, Failure>
     let admin = client.admin();
     let mut reason = String::new();
     loop {
-        let response = admin.can_stop(BrokerId(args.broker)).await;
+        let response = match &args.rack {
+            Some(rack) => admin.can_stop_rack(rack).await,
+            None => admin.can_stop(BrokerId(args.broker.unwrap_or_default())).await,
+        };
         let timed_out = Instant::now() + POLL_INTERVAL >= deadline;
         match response {
             Ok(response) if response.can_stop || timed_out => return Ok(response),

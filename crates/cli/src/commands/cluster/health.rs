@@ -125,9 +125,11 @@ async fn refresh(globals: &Globals, client: &mut Option<Client>) -> Result<Healt
 /// Fetches the cluster's health.
 pub(crate) async fn fetch(client: &Client) -> Result<HealthView, Failure> {
     let health = client.admin().health().await?;
-    let warnings = timeout(WARNINGS_TIMEOUT, warnings(client, health.answered_by)).await;
+    let warnings = timeout(WARNINGS_TIMEOUT, warnings(client, health.answered_by));
+    let (warnings, unreachable) = tokio::join!(warnings, super::reachability::warnings(client));
     let mut view = HealthView::from(health);
     view.warnings.extend(warnings.ok().flatten().unwrap_or_default());
+    view.warnings.extend(unreachable);
     Ok(view)
 }
 
@@ -167,7 +169,7 @@ impl From<Health> for HealthView {
             under_replicated_count: health.under_replicated_count,
             leaderless: names(&health.leaderless),
             under_replicated: names(&health.under_replicated),
-            warnings: health.queue_warnings,
+            warnings: [health.queue_warnings, health.placement_warnings].concat(),
         }
     }
 }

@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde::Serialize;
-use tidelog_broker::config::HostPort;
 use tidelog_client::Client;
 use tidelog_client::admin::BrokerDescription;
 
@@ -70,9 +69,8 @@ async fn change(
     broker: &BrokerDescription,
     filter: &str,
 ) -> Result<String, Failure> {
-    let listener = broker.listeners.iter().find(|listener| listener.name == "client");
-    let listener = listener
-        .ok_or_else(|| Failure::new("the broker has not registered an address for clients"))?;
-    let address = HostPort { host: listener.host.clone(), port: listener.port };
-    Ok(client.admin().set_log_level(&address.to_string(), filter).await?)
+    if broker.address.is_empty() {
+        return Err(Failure::new("the broker has not registered an address on this network"));
+    }
+    Ok(client.admin().set_log_level(&broker.address, filter).await?)
 }

@@ -8,6 +8,7 @@ mod health;
 mod info;
 mod log_level;
 mod outage;
+mod reachability;
 mod rebalance;
 mod remove;
 
@@ -28,7 +29,7 @@ pub(crate) enum ClusterCommand {
     Info,
     /// Check the cluster's health; exit with 10 if it is unhealthy
     Health(health::HealthArgs),
-    /// Check whether a broker can be stopped safely; exit with 10 if not
+    /// Check whether a broker or a rack can be stopped safely; exit with 10 if not
     CanStop(can_stop::CanStopArgs),
     /// List the brokers
     #[command(visible_alias = "ls")]

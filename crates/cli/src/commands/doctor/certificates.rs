@@ -23,7 +23,7 @@ fn judge(listener: Result<TlsListener, StartError>, config: &Settings) -> Vec<Fi
         Ok(listener) => listener,
         Err(error) => return vec![Finding::fail(CHECK, chain(&error), RENEW)],
     };
-    let (name, chain) = (listener.name(), listener.chain());
+    let (name, chain) = (listener.id(), listener.chain());
     let subject = format!("the certificate of the {name} listener");
     let mut findings = Vec::new();
     let host = listener.unnamed_host(config);

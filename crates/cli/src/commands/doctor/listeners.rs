@@ -4,7 +4,7 @@ use std::io;
 use std::net::TcpListener;
 
 use tidelog_broker::config::HostPort;
-use tidelog_broker::{Endpoint, ListenerName, Settings};
+use tidelog_broker::{Endpoint, ListenerId, ListenerName, Settings};
 
 use super::finding::Finding;
 
@@ -58,7 +58,11 @@ pub(super) fn inspect(config: &Settings, is_running: bool) -> Vec<Finding> {
     ];
     let others =
         others.into_iter().filter_map(|(name, check, it)| Some((name, check, it.bind.as_ref()?)));
-    for (name, bind_check, bind) in advertised.chain(others) {
+    let fixed = advertised.chain(others).map(|(name, check, bind)| (name.into(), check, bind));
+    let networks = config.networks.iter();
+    let networks =
+        networks.filter_map(|it| Some((it.id.clone(), "listener network", it.bind.as_ref()?)));
+    for (id, bind_check, bind) in fixed.chain(networks) {
         let bound = TcpListener::bind((bind.host.as_str(), bind.port));
         findings.push(match &bound {
             Err(error) if is_running && error.kind() == io::ErrorKind::AddrInUse => Finding::note(
@@ -66,7 +70,7 @@ pub(super) fn inspect(config: &Settings, is_running: bool) -> Vec<Finding> {
                 format!("{bind} is in use, probably by the running broker"),
                 "if this listener is new, check with `ss -ltnp` that no other process has the port",
             ),
-            bound => judge(name, bind_check, bind, bound.as_ref().map(drop)),
+            bound => judge(&id, bind_check, bind, bound.as_ref().map(drop)),
         });
         sockets.push(bound);
     }
@@ -78,7 +82,7 @@ pub(super) fn inspect(config: &Settings, is_running: bool) -> Vec<Finding> {
 }
 
 fn judge(
-    name: Endpoint,
+    id: &ListenerId,
     check: &'static str,
     bind: &HostPort,
     bound: Result<(), &io::Error>,
@@ -92,7 +96,7 @@ fn judge(
         _ => "use an address of this machine: change".to_owned(),
     };
     let seen = format!("cannot bind {bind}: {error}");
-    Finding::fail(check, seen, format!("{advice} listener.{name}.bind"))
+    Finding::fail(check, seen, format!("{advice} {}.bind", id.section()))
 }
 
 #[cfg(test)]

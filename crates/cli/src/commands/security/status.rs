@@ -20,8 +20,6 @@ use crate::terminal::{
 
 /// The modes, in the order of a migration.
 const MODES: [&str; 4] = ["off", "accept", "prefer", "require"];
-const LISTENERS: [&str; 8] =
-    ["client", "internal", "http", "kafka", "amqp", "sqs", "console", "registry"];
 
 const COLUMNS: &[Column] = &[
     Column::number("BROKER"),
@@ -72,7 +70,7 @@ struct ListenerStatus {
 
 #[derive(Debug, Serialize)]
 struct NextStep {
-    listener: &'static str,
+    listener: String,
     /// The mode that follows the lowest mode of any broker.
     mode: &'static str,
     safe: bool,
@@ -86,13 +84,21 @@ pub(super) async fn run(globals: &Globals, args: &StatusArgs) -> Result<ExitCode
     let brokers = join_all(cluster.brokers.iter().map(|broker| ask(&client, broker))).await;
     let brokers = brokers.into_iter().collect::<Result<Vec<_>, _>>()?;
     let next_authorization = next_mode(&authorizations(&brokers), args.within);
-    let next_steps = LISTENERS.iter().filter_map(|name| next_step(name, &brokers)).collect();
+    let next_steps =
+        names(&brokers).into_iter().filter_map(|name| next_step(name, &brokers)).collect();
     let status = Status { brokers, next_steps, next_authorization };
     globals.output().item("security.status", &status, |_| {
         let (brokers, next) = (authorizations(&status.brokers), status.next_authorization.as_ref());
         authorization::describe(status.page(uses_tls), &brokers, next)
     })?;
     Ok(if status.is_safe() { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
+}
+
+/// The listeners that any broker has, in the order in which the brokers report them.
+fn names(brokers: &[BrokerStatus]) -> Vec<&str> {
+    let mut seen = std::collections::BTreeSet::new();
+    let all = brokers.iter().flat_map(|broker| &broker.listeners).map(|it| it.listener.as_str());
+    all.filter(|name| seen.insert(*name)).collect()
 }
 
 fn authorizations(brokers: &[BrokerStatus]) -> Vec<&Authorization> {
@@ -120,12 +126,12 @@ async fn ask(client: &Client, broker: &BrokerDescription) -> Result<BrokerStatus
 }
 
 /// Returns `None` if the listener requires TLS on every broker that reported it.
-fn next_step(name: &'static str, brokers: &[BrokerStatus]) -> Option<NextStep> {
+fn next_step(name: &str, brokers: &[BrokerStatus]) -> Option<NextStep> {
     let listeners = brokers.iter().flat_map(|it| &it.listeners).filter(|it| it.listener == name);
     let ranks = listeners.filter_map(|it| MODES.iter().position(|mode| *mode == it.mode));
     let mode = *MODES.get(ranks.min()? + 1)?;
     let obstacles: Vec<_> = brokers.iter().filter_map(|it| it.obstacle(name, mode)).collect();
-    Some(NextStep { listener: name, mode, safe: obstacles.is_empty(), obstacles })
+    Some(NextStep { listener: name.to_owned(), mode, safe: obstacles.is_empty(), obstacles })
 }
 
 impl BrokerStatus {
@@ -189,7 +195,7 @@ impl Status {
     fn is_safe(&self) -> bool {
         let is_known = |it: &BrokerStatus| it.problem.is_none() && it.authorization.is_known();
         // Until the brokers connect with TLS, `enforce` belongs to a later restart.
-        let prefers_next = |step: &NextStep| (step.listener, step.mode) == ("internal", "prefer");
+        let prefers_next = |step: &NextStep| (&*step.listener, step.mode) == ("internal", "prefer");
         self.brokers.iter().all(is_known)
             && self.next_steps.iter().all(|step| step.safe)
             && (self.next_authorization.iter().all(|next| next.safe)
@@ -199,14 +205,19 @@ impl Status {
     fn page(&self, uses_tls: bool) -> Page {
         let mut page = Page::new().table(COLUMNS, self.brokers.iter().flat_map(BrokerStatus::rows));
         for NextStep { listener, mode, safe, obstacles } in &self.next_steps {
-            let step = format!("listener.{listener}.tls.mode = {mode}");
+            let step = match listener.split_once('@') {
+                Some((protocol, network)) => {
+                    format!("network.{network}.{protocol}.tls.mode = {mode}")
+                }
+                None => format!("listener.{listener}.tls.mode = {mode}"),
+            };
             page = match safe {
                 true => page.verdict(true, format!("safe to set {step}, one broker at a time")),
                 false => {
                     page.verdict(false, format!("not safe to set {step}: {}", obstacles.join(", ")))
                 }
             };
-            page = match (*listener, *mode) {
+            page = match (listener.as_str(), *mode) {
                 ("client", "require") if !uses_tls => {
                     page.sentence("this command's own connections count too: run it with --tls")
                 }

@@ -39,10 +39,16 @@ impl Known {
     /// checks against the code.
     pub(super) fn read() -> Self {
         let page = Page::read("docs/config.md").expect("docs/config.md exists");
-        let keys = first_column(&page.text);
+        // The pages call their example network `external`.
+        let example = |protocol: &str| {
+            let text = page.text.replace("NAME.PROTOCOL", &format!("external.{protocol}"));
+            text.replace("NAME_PROTOCOL", &format!("EXTERNAL_{}", protocol.to_uppercase()))
+        };
+        let text = [page.text.clone(), example("client"), example("kafka")].concat();
+        let keys = first_column(&text);
         let mut variables: BTreeSet<String> =
             OTHER_VARIABLES.into_iter().map(str::to_owned).collect();
-        let rows = page.text.lines().filter(|line| line.starts_with("| `"));
+        let rows = text.lines().filter(|line| line.starts_with("| `"));
         variables.extend(rows.filter_map(|row| Some(row.rsplit('`').nth(1)?.to_owned())));
         collect_variables(&Cli::command(), &mut variables);
         variables.extend(crate::terminal::tls::VARIABLES.map(str::to_owned));

@@ -12,7 +12,7 @@ use crate::auth::{Operation, Resource};
 use crate::cluster::route::Failure;
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, rejected};
 use crate::coordinator::{create_coordinators, live_leader};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, ListenerId};
 use crate::request::group_name;
 use crate::transactions::authorized_id;
 use crate::{Error, Session};
@@ -94,9 +94,10 @@ async fn find(
     };
     let broker = cluster.retry(deadline, look).await?;
     let machine = cluster.machine();
-    let address = machine.broker(broker).and_then(|it| it.address(Endpoint::Kafka.as_str()));
+    let listener = ListenerId::new(Endpoint::Kafka, session.caller().network.clone());
+    let address = machine.broker(broker).and_then(|it| it.address(&listener.name()));
     let address = address.ok_or_else(|| {
-        unavailable(&format!("is on broker {broker}, which has no Kafka listener"))
+        unavailable(&format!("is on broker {broker}, which has no Kafka listener on this network"))
     })?;
     Ok(CoordinatorAddress { broker, host: address.host.clone(), port: address.port })
 }

@@ -79,7 +79,7 @@ impl Event {
         Self {
             principal: Some(session.login.principal.clone()),
             host: session.host(),
-            listener: session.listener().as_str(),
+            listener: session.caller().listener.as_str(),
             action,
             resource: Some(resource),
             ..Self::new(kind)

@@ -21,9 +21,9 @@ pub(super) fn complete_brokers(
     brokers: &mut [Broker],
 ) {
     let shows_all = session.may_describe(Resource::Cluster);
+    let listener = session.listener().name();
     for broker in brokers {
         broker.alive = live.contains(&BrokerId(broker.id));
-        let listener = session.listener().as_str();
         broker.addresses.retain(|address| shows_all || address.listener == listener);
         let address = broker.addresses.iter().find(|address| address.listener == listener);
         broker.address = address
@@ -73,7 +73,7 @@ pub(super) fn complete_topic(
         // leader with the higher epoch.
         let known = cluster.leader_hint(group).into_iter().chain(partition.leader.take());
         let leader = known.max_by_key(|hint| hint.leader_epoch);
-        partition.leader = leader.map(|hint| cluster.locate(hint, session.listener()));
+        partition.leader = leader.map(|hint| cluster.locate(hint, &session.listener()));
         let replicas = partition.replicas.iter().copied();
         partition.alive_replicas = replicas.filter(|id| live.contains(&BrokerId(*id))).collect();
     }

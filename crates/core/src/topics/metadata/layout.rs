@@ -101,8 +101,9 @@ impl Session {
     pub fn brokers(&self) -> Result<Brokers, Error> {
         let cluster = self.core.cluster()?;
         let (machine, live) = (cluster.machine(), cluster.live_brokers());
+        let listener = self.listener().name();
         let describe = |broker: &Broker| {
-            let at = broker.address(self.listener().as_str())?;
+            let at = broker.address(&listener)?;
             let address = HostPort { host: at.host.clone(), port: at.port };
             let (id, rack) = (broker.id, broker.rack.clone());
             let is_live = live.contains(&id);
@@ -183,8 +184,9 @@ impl Session {
         live: &BTreeSet<BrokerId>,
         topic: &Topic,
     ) -> TopicLayout {
+        let listener = self.listener().name();
         let is_reachable = |id: &BrokerId| {
-            let address = machine.broker(*id).and_then(|it| it.address(self.listener().as_str()));
+            let address = machine.broker(*id).and_then(|it| it.address(&listener));
             live.contains(id) && address.is_some()
         };
         let describe = |(number, partition): (u32, &Partition)| {

@@ -93,6 +93,8 @@ pub(super) fn rows() -> Vec<Row> {
             size(CONNECTION_WINDOW_BYTES as usize),
             "the client must wait for a window update, and is disconnected if it sends more",
         ),
+        row("named networks of a broker", NETWORKS_MAX.to_string(), "the broker does not start"),
+        row("PROXY protocol header", size(PROXY_HEADER_BYTES_MAX), "the connection is closed"),
         row("HTTP/2 frame", size(FRAME_BYTES_MAX as usize), "the connection is closed"),
         row("size of request headers", size(HEADERS_BYTES_MAX as usize), "the call is rejected"),
         row(
