@@ -78,14 +78,16 @@ class Cluster(ABC):
 
 
 class Tidelog(Cluster):
-    """Three Tidelog brokers with the Kafka listener.
+    """Tidelog brokers with the Kafka listener.
 
     `front_ends` opens further listeners: "amqp", "sqs" and "console". `listeners` has their
     addresses.
     """
 
-    def __init__(self, folder: Path, binary: Path, front_ends: Sequence[str] = ()) -> None:
-        super().__init__(folder, 3)
+    def __init__(
+        self, folder: Path, binary: Path, front_ends: Sequence[str] = (), size: int = 3
+    ) -> None:
+        super().__init__(folder, size)
         self.binary = binary
         self.listeners = {
             "client": self._allocate_addresses(),
