@@ -1,8 +1,7 @@
 # The three brokers that compose.yaml and compose.insecure.yaml extend. Start one of those files.
 #
-# The brokers use the host network because each advertises one address to all clients. 127.0.0.1
-# works for programs on the host and for containers with `network_mode: host`. On a Docker network,
-# no single address would work for both.
+# The brokers use the host network, so 127.0.0.1 works for programs on the host and for containers
+# with `network_mode: host`.
 #
 # Variables that this file reads:
 #   TIDELOG_IMAGE  the image [tidelog:latest]

@@ -77,6 +77,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            # Kubernetes copies this label from the node since 1.35. Without it, the broker has no rack.
+            - name: POD_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            # A plain value, so that an overlay can replace it.
+            - name: TIDELOG_RACK
+              value: $(POD_ZONE)
             # A subdirectory of the volume, so that it is missing if the volume is not mounted.
             - name: TIDELOG_DATA_DIR
               value: /var/lib/tidelog/data

@@ -59,6 +59,14 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.topic }}/{{ $labels.partition }} changed more than 5 times in 15 minutes"
           act: "Look for an overloaded broker, disk or network. raft.election_min may be too short."
+      - alert: TidelogDependsOnOneRack
+        # The controller spreads most partitions again within this time.
+        expr: max by (job) (tidelog_rack_dependent_raft_groups) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "The loss of one rack would stop {{ $value }} Raft groups"
+          act: "Run tidelog cluster health to see which. See docs/racks.md."
       - alert: TidelogVersionsDiffer
         expr: count by (job) (count by (job, version) (tidelog_build_info)) > 1
         for: 1h

@@ -22,6 +22,25 @@ tests:
         alertname: TidelogConsumerLag
         exp_alerts: []
 
+  # Only the controller counts what depends on one rack.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_rack_dependent_raft_groups{job="tidelog",instance="a:8071"}'
+        values: "3x70"
+      - series: 'tidelog_rack_dependent_raft_groups{job="tidelog",instance="b:8071"}'
+        values: "0x70"
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: TidelogDependsOnOneRack
+        exp_alerts: []
+      - eval_time: 65m
+        alertname: TidelogDependsOnOneRack
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog}
+            exp_annotations:
+              summary: "The loss of one rack would stop 3 Raft groups"
+              act: "Run tidelog cluster health to see which. See docs/racks.md."
+
   # Retention deletes records before a group has read them.
   - interval: 1m
     input_series:
