@@ -276,7 +276,9 @@ async fn a_follower_behind_the_log_start_gets_a_checkpoint_and_the_retained_entr
     let leader = cluster.leader().await;
     let partition = cluster.running[&leader].partition.clone();
     partition.trim(Offset(150)).await.unwrap();
-    let deadline = Instant::now() + TIMEOUT;
+    // The stream to the dead follower holds the entries until it has timed out, once or twice. Each
+    // time takes 10 s (`DEAD_FOLLOWER_TIMEOUT`).
+    let deadline = Instant::now() + Duration::from_secs(20) + TIMEOUT;
     while partition.raft_status().purged.is_none() {
         assert!(Instant::now() < deadline, "nothing was purged");
         cluster.running[&leader].node.clean_now().await;
