@@ -41,8 +41,8 @@ impl Settings {
         }
     }
 
-    /// The TLS settings of the listeners for clients, which is all but the internal one. It leaves out
-    /// a listener that is off and has no such settings.
+    /// Returns the TLS settings of every listener except the internal one. A disabled listener is
+    /// included only if it has TLS settings.
     pub(super) fn client_tls_mut(
         &mut self,
     ) -> impl Iterator<Item = (ListenerId, &mut ListenerTls)> {

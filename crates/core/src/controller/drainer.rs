@@ -1,5 +1,5 @@
 //! Moves replicas off brokers that are being drained or have been down too long, and out of a rack
-//! that holds too many of a partition's, a few partitions at a time.
+//! that holds too many replicas of one partition. It moves a few partitions at a time.
 //!
 //! Only the controller acts. Progress is stored in the metadata, so the next controller continues
 //! the work.

@@ -324,8 +324,8 @@ pub const SQS_CONTROL_BYTES_MAX: usize = 256 << 10;
 /// The most routing keys in the headers `CC` and `BCC` of one AMQP message.
 pub const EXTRA_KEYS_MAX: usize = 256;
 
-/// The most dot-separated words in those keys together. A topic exchange compares each word with the
-/// words of every binding.
+/// The most dot-separated words in all the extra routing keys of one message. A topic exchange
+/// compares each word with the words of every binding.
 pub const EXTRA_KEY_WORDS_MAX: usize = 1_024;
 
 /// The largest AMQP message body, in bytes.

@@ -2,8 +2,8 @@
 //!
 //! Each module inspects one part of the machine, and a pure `judge` function turns the result into
 //! a [`Finding`](finding::Finding), which is one line of the report. The checks leave no files
-//! behind and do not disturb a running broker. Its lock and its ports are no failure, so that an
-//! operator can check an edited configuration before a restart.
+//! behind and do not disturb a running broker. The lock and the ports that this broker holds do not
+//! fail a check, so an operator can check an edited configuration before a restart.
 
 mod addresses;
 mod certificates;

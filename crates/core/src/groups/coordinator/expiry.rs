@@ -168,7 +168,7 @@ fn expire_commands(
         for (member_id, member) in group.members() {
             let silent = core.sessions.silence(id, name, member_id) > member.session_timeout;
             // A classic member of a mixed group has one rebalance timeout for each join that it owes.
-            // A join restarts the timer, so a constant can stand for the revocation.
+            // A join restarts the timer, so `Timestamp(0)` only marks that the timer is running.
             let owes_join = group.must_rejoin(member_id.as_str());
             let since = if owes_join { Some(Timestamp(0)) } else { member.revoking_since };
             let revoking = core.sessions.revoking(id, name, member_id, since);

@@ -16,7 +16,7 @@ use crate::Error;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Peeked {
     Record(Head),
-    /// The cursor has moved past a gap or past records of other queues. The next round reads on.
+    /// The cursor has moved past a gap or past records that it must skip. The next round continues.
     Skipped,
     /// The cursor is at the end of the readable records.
     End,

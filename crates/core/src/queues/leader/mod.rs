@@ -7,7 +7,7 @@
 //! | `cursor` | reads ahead, and applies TTLs |
 //! | `lanes` | does that for a queue with priorities or a byte limit |
 //! | `length` | applies the length limits |
-//! | `budget` | bounds what those three read in one round |
+//! | `budget` | bounds what `cursor`, `lanes` and `length` read in one round |
 //! | `leasing` | hands records to the waiting workers |
 //! | `records` | reads the log, and keeps recent records |
 //! | `stored` | decodes a record, and its headers for queues |

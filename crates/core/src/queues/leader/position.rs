@@ -116,8 +116,9 @@ impl ActiveQueue {
         Ok(QueueCheckpoint { next_offset: cursor.max(next).to_wire(), unfinished, lanes })
     }
 
-    /// Lists the records from `start` on that the last purge or seek has spared, because their
-    /// transactions were open. A checkpoint cannot name transactions. Returns where the list ends.
+    /// A purge or seek keeps the records of transactions that are still open. A checkpoint stores
+    /// offsets, not transactions, so this lists those records, beginning at `start`. Returns the
+    /// offset where the list ends.
     async fn list_exempt_records(
         &mut self,
         cx: &Context,
