@@ -1,0 +1,111 @@
+{{/* Refuses the combinations of values that the schema cannot explain well. */}}
+{{- define "tidelog.checkValues" -}}
+{{- $replicas := int .Values.replicas }}
+{{- $security := .Values.security }}
+{{- if and .Release.IsInstall (lt $replicas (int .Values.initialBrokers)) }}
+  {{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "data-tidelog-1") }}
+    {{- fail (printf "replicas is %d, but a new cluster needs all %d initialBrokers: raise replicas or lower initialBrokers" $replicas (int .Values.initialBrokers)) }}
+  {{- end }}
+{{- end }}
+{{- if eq $security.mode "cert-manager" }}
+  {{- with $security.certManager }}
+    {{- if gt $replicas (int .maxBrokers) }}
+      {{- fail (printf "replicas is %d, but security.certManager.maxBrokers is %d: raise that first, which restarts the pods" $replicas (int .maxBrokers)) }}
+    {{- end }}
+  {{- end }}
+{{- else if or $security.certManager.clientsIssuer $security.certManager.brokersIssuer }}
+  {{- fail "security.certManager names an issuer, but security.mode is not cert-manager" }}
+{{- end }}
+{{- if and (eq $security.mode "insecure") (or .Values.users .Values.acls) }}
+  {{- fail "users and acls have no effect with security.mode insecure: remove them, or choose another mode" }}
+{{- end }}
+{{- range $kind := list "users" "topics" }}
+  {{- $seen := dict }}
+  {{- range get $.Values $kind }}
+    {{- if hasKey $seen .name }}{{ fail (printf "%s lists %s twice" $kind .name) }}{{ end }}
+    {{- $_ := set $seen .name true }}
+  {{- end }}
+{{- end }}
+{{- range .Values.topics }}
+  {{- if gt (int .replicationFactor) $replicas }}
+    {{- fail (printf "topic %s has replicationFactor %d, but replicas is %d" .name (int .replicationFactor) $replicas) }}
+  {{- end }}
+{{- end }}
+{{- range .Values.acls }}
+  {{- if not (or .produce .consume .operations) }}
+    {{- fail (printf "an ACL of %s needs produce, consume or operations" .principal) }}
+  {{- end }}
+{{- end }}
+{{- if .Values.external.enabled }}{{ include "tidelog.checkExternal" . }}{{ end }}
+{{- end }}
+
+{{- define "tidelog.checkExternal" -}}
+{{- $external := .Values.external }}
+{{- $protocols := include "tidelog.externalPorts" . | fromYaml | keys | sortAlpha }}
+{{- if not $external.host }}
+  {{- fail "external.host is required: the name that clients connect to, such as broker{id}.example.com" }}
+{{- end }}
+{{- if not $protocols }}{{ fail "external.ports needs a port for client or kafka" }}{{ end }}
+{{- if and (has "kafka" $protocols) (not .Values.listeners.kafka) }}
+  {{- fail "external.ports.kafka needs listeners.kafka: turn that on, or set the port to 0" }}
+{{- end }}
+{{- $seen := dict }}
+{{- range $id := untilStep 1 (int (add1 .Values.replicas)) 1 }}
+  {{- range $protocols }}
+    {{- $port := include "tidelog.expand" (list (get $external.ports .) $id) }}
+    {{- if gt (atoi $port) 65535 }}
+      {{- fail (printf "external.ports.%s gives broker %d the port %s, which is above 65535" . $id $port) }}
+    {{- end }}
+    {{- $address := printf "%s:%s" (include "tidelog.expand" (list $external.host $id)) $port }}
+    {{- if and (eq $external.type "NodePort") (hasKey $seen $port) }}
+      {{- fail (printf "node port %s is used twice: put {id} in external.ports.%s, as in \"3090{id}\"" $port .) }}
+    {{- else if hasKey $seen $address }}
+      {{- fail (printf "the address %s is used twice: put {id} or {pod} in external.host, and give each protocol its own port" $address) }}
+    {{- end }}
+    {{- $_ := set (set $seen $port true) $address true }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses changes that the running cluster cannot take. `helm template` sees no cluster. */}}
+{{- define "tidelog.checkCluster" -}}
+{{- $namespace := .Release.Namespace }}
+{{- $replicas := int .Values.replicas }}
+{{- $recreate := printf "kubectl -n %s delete statefulset tidelog --cascade=orphan" $namespace }}
+{{- if and .Release.IsInstall (lookup "v1" "Pod" $namespace (printf "tidelog-%d" (add1 $replicas))) }}
+  {{- fail (printf "replicas is %d, but pod tidelog-%d exists: install with the number of brokers that the cluster has" $replicas (add1 $replicas)) }}
+{{- end }}
+{{- with lookup "apps/v1" "StatefulSet" $namespace "tidelog" }}
+  {{- $annotations := .metadata.annotations | default dict }}
+  {{- $initial := get $annotations "tidelog/initial-brokers" }}
+  {{- $mode := get $annotations "tidelog/security-mode" }}
+  {{- $claim := (first .spec.volumeClaimTemplates).spec }}
+  {{- /* Helm would merge the two pod templates, and keep the old variables and mounts. */}}
+  {{- if not $initial }}
+    {{- fail (printf "StatefulSet tidelog is not from this chart. Delete it without its pods, which keep running, and try again: %s" $recreate) }}
+  {{- end }}
+  {{- if ne $initial (toString $.Values.initialBrokers) }}
+    {{- fail (printf "initialBrokers must stay %s: change only replicas" $initial) }}
+  {{- end }}
+  {{- if ne $mode $.Values.security.mode }}
+    {{- fail (printf "security.mode must stay %s: a restarted broker could not reach the others" $mode) }}
+  {{- end }}
+  {{- $size := $claim.resources.requests.storage }}
+  {{- if or (ne (include "tidelog.mebibytes" $size) (include "tidelog.mebibytes" $.Values.storage.size)) (ne ($claim.storageClassName | default "") $.Values.storage.className) }}
+    {{- fail (printf "storage differs from the StatefulSet's claim template (size %s, className %q), which is immutable. Resize the claims, delete the StatefulSet without its pods, and try again: %s" $size ($claim.storageClassName | default "") $recreate) }}
+  {{- end }}
+  {{- range $id := untilStep (int (add1 .spec.replicas)) (int (add1 $replicas)) 1 }}
+    {{- if lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-tidelog-%d" $id) }}
+      {{- fail (printf "claim data-tidelog-%d is left from an earlier broker %d. If `tidelog cluster brokers` still lists that broker, start it with `kubectl scale`. Otherwise it was removed and cannot rejoin: delete the claim" $id $id) }}
+    {{- end }}
+    {{- if and (eq $mode "cert-manager") (lookup "v1" "Secret" $namespace (printf "tidelog-%d-broker" $id)) }}
+      {{- fail (printf "Secret tidelog-%d-broker is left from an earlier broker %d, whose removal revoked the certificate: delete the Secret" $id $id) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The API server rewrites sizes, such as 1024Gi to 1Ti. */}}
+{{- define "tidelog.mebibytes" -}}
+{{- mul (regexFind "^[0-9]+" . | atoi) (get (dict "Mi" 1 "Gi" 1024 "Ti" 1048576 "Pi" 1073741824) (regexFind "[A-Za-z]+$" .)) }}
+{{- end }}

@@ -1,0 +1,110 @@
+{{/*
+Names and selectors are those of deploy/kubernetes, whatever the release is called: the certificates
+of `tidelog security init --kubernetes` contain them. So a namespace holds one cluster.
+*/}}
+
+{{- define "tidelog.selector" -}}
+app.kubernetes.io/name: tidelog
+app.kubernetes.io/component: broker
+{{- end }}
+
+{{- define "tidelog.labels" -}}
+app.kubernetes.io/name: tidelog
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* Takes (list $ NAME), and optionally further labels. */}}
+{{- define "tidelog.metadata" -}}
+{{- $root := first . -}}
+name: {{ index . 1 }}
+namespace: {{ $root.Release.Namespace | quote }}
+labels:
+  {{- $labels := include "tidelog.labels" $root | fromYaml }}
+  {{- if gt (len .) 2 }}{{ $labels = merge $labels (last .) }}{{ end }}
+  {{- toYaml $labels | nindent 2 }}
+{{- end }}
+
+{{/* Not empty if the brokers require TLS and enforce ACLs. */}}
+{{- define "tidelog.secure" -}}
+{{- if ne .Values.security.mode "insecure" }}true{{ end }}
+{{- end }}
+
+{{/* The ports of the listeners for clients inside Kubernetes, by name. */}}
+{{- define "tidelog.clientPorts" -}}
+client: 7071
+{{- range $name, $port := dict "kafka" 9092 "amqp" 5672 "sqs" 9324 "console" 8080 "registry" 8081 }}
+{{- if get $.Values.listeners $name }}
+{{ $name }}: {{ $port }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The container ports of the external network, by protocol. */}}
+{{- define "tidelog.externalPorts" -}}
+{{- range $name, $port := dict "client" 7074 "kafka" 9094 }}
+{{- if and $.Values.external.enabled (get $.Values.external.ports $name) }}
+{{ $name }}: {{ $port }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes (list PATTERN ID), and fills in {id} and {pod}. */}}
+{{- define "tidelog.expand" -}}
+{{- $id := toString (last .) -}}
+{{- first . | toString | replace "{pod}" "tidelog-{id}" | replace "{id}" $id -}}
+{{- end }}
+
+{{/* Quotes a variable's value or an argument, in which the kubelet would expand $(NAME). */}}
+{{- define "tidelog.literal" -}}
+{{- replace "$" "$$" . | quote -}}
+{{- end }}
+
+{{/* What all containers have in common. */}}
+{{- define "tidelog.container" -}}
+{{- with .Values.image -}}
+image: {{ if .digest }}{{ printf "%s@%s" .repository .digest | quote }}{{ else }}{{ printf "%s:%s" .repository (.tag | default $.Chart.AppVersion) | quote }}{{ end }}
+imagePullPolicy: {{ .pullPolicy }}
+{{- end }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end }}
+
+{{/* What all pods have in common. */}}
+{{- define "tidelog.pod" -}}
+# Service links would add variables such as TIDELOG_PORT, which are not settings.
+enableServiceLinks: false
+securityContext:
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* The keys of the Secret tidelog-monitor. */}}
+{{- define "tidelog.monitorKeys" -}}
+{{- if eq .Values.security.mode "cert-manager" -}}
+{ca: ca.crt, cert: tls.crt, key: tls.key}
+{{- else -}}
+{ca: ca.pem, cert: client.pem, key: client.key}
+{{- end }}
+{{- end }}

@@ -1,0 +1,169 @@
+# docs/deploy/helm.md has the steps for each task.
+
+# The number of brokers. Their ids are 1 to this number. Raising it rebalances the partitions, and
+# lowering it first drains and removes the highest ids. Neither restarts the other brokers.
+replicas: 3
+# How many brokers form the cluster at its first start: 1, 3 or 5. It can never change.
+initialBrokers: 3
+# Refill a broker that lost its volume without an operator's approval, as long as each of its Raft
+# groups has a quorum without it.
+autoReplace: true
+
+image:
+  repository: tidelog
+  # The default is the chart's appVersion.
+  tag: ""
+  # Takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+storage:
+  # In Mi, Gi or Ti. To change it later, follow "Grow volumes".
+  size: 100Gi
+  # The default is the cluster's default class.
+  className: ""
+
+# A broker uses at most 4620 MiB with the default limits, plus 1 MiB per replica (docs/limits.md).
+resources:
+  requests: {cpu: "1", memory: 6Gi}
+  limits: {memory: 6Gi}
+
+security:
+  # secrets:      the certificates come from `tidelog security init --kubernetes`.
+  # cert-manager: cert-manager issues and renews them.
+  # insecure:     no TLS and no ACLs. Anyone who can reach a pod has full access.
+  mode: secrets
+  # The Secret with the admin token under `token`, which only the chart's Jobs mount. With
+  # cert-manager, it also holds the token's hash under `admin-token.sha256`.
+  adminSecret: tidelog-admin
+  certManager:
+    # An issuer is {name, kind, group}, and must write ca.crt. Without one, the chart creates a CA.
+    # Signs the listeners' certificates. Brokers also accept the client certificates that it signs.
+    clientsIssuer: {}
+    # Signs the certificates that brokers show to each other. Anyone who can get a certificate from
+    # it controls the cluster.
+    brokersIssuer: {}
+    # cert-manager renews a certificate after two thirds of this.
+    duration: 2160h
+    # The limit of `replicas`. The pod template lists this many brokers' Secrets, so changing it
+    # restarts the pods.
+    maxBrokers: 12
+
+# The optional listeners inside Kubernetes. The gRPC, internal and HTTP listeners are always on.
+listeners:
+  kafka: true
+  amqp: true
+  sqs: true
+  console: true
+  registry: true
+
+# A second network with one Service per pod, for gRPC and Kafka clients outside Kubernetes. In host,
+# ports and annotations, {id} stands for the broker's id and {pod} for its pod's name.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The name that clients connect to, such as broker{id}.example.com.
+  host: ""
+  # The ports that clients connect to, or 0 to leave out a protocol. With NodePort, each must
+  # contain {id}, as in "3090{id}".
+  ports:
+    client: 7074
+    kafka: 9094
+  annotations: {}
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
+  externalTrafficPolicy: Cluster
+  # The addresses or ranges of load balancers that send the PROXY protocol.
+  proxyFrom: []
+
+# Further broker settings by their keys in docs/config.md, such as `limits.connections: 512`.
+settings: {}
+
+# A Job applies these after each install and upgrade. It deletes nothing that you remove here.
+# - {name: billing, passwordSecret: {name: billing-password, key: password}}
+users: []
+# Each entry has the flags of `tidelog acl grant`: produce, consume, operations, topics, groups,
+# transactionalIds, cluster, prefix and host. With `deny: true`, it is `tidelog acl deny`.
+# - {principal: billing, consume: [orders], groups: [billing]}
+acls: []
+# As in docs/topics-as-files.md. A config that a listed topic omits is reset to its default.
+# - {name: orders, partitions: 6, replicationFactor: 3, configs: {retention.ms: 7d}}
+topics: []
+
+# Use each pod's label topology.kubernetes.io/zone as its broker's rack. Kubernetes copies the
+# label from the node since 1.35. Without the label, a broker has no rack.
+rackFromZone: true
+# Run at most one broker per node: required or preferred. Ignored if `affinity` is set.
+antiAffinity: required
+# Spread the pods evenly over zones: ScheduleAnyway or DoNotSchedule.
+zoneSpread: ScheduleAnyway
+affinity: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+# Also applies to the Jobs. On OpenShift, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+# Needed only if the brokers verify service account tokens (docs/access-control.md).
+automountServiceAccountToken: false
+# Added to the broker's container and its pod.
+extraEnv: []
+extraVolumeMounts: []
+extraVolumes: []
+
+# How long a terminating pod waits until the quorum no longer needs its broker. Seven days.
+stopWaitSeconds: 604800
+
+podDisruptionBudget:
+  enabled: true
+
+# Only brokers can reach the internal port. Each list holds NetworkPolicy peers, and an empty one
+# admits everyone.
+networkPolicy:
+  enabled: true
+  # For the gRPC, Kafka, AMQP, SQS, console and registry ports.
+  clients: []
+  # For the metrics port.
+  monitoring: []
+  # For the external network's ports.
+  external: []
+
+monitoring:
+  # These two need the Prometheus Operator. `labels` are those that your Prometheus selects by.
+  serviceMonitor:
+    enabled: false
+    interval: 15s
+    labels: {}
+  prometheusRule:
+    enabled: false
+    labels: {}
+  # A ConfigMap for Grafana's dashboard sidecar.
+  dashboard:
+    enabled: false
+    labels: {grafana_dashboard: "1"}
+
+jobs:
+  # How long the Job after an install or upgrade waits for all brokers.
+  wait: 20m
+  # Whether that Job rebalances when a broker has less than half of its share of the replicas.
+  rebalance: true
+  podAnnotations: {}
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 256Mi}
+
+# The sidecar that copies the pod's own keys.
+sidecar:
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+    limits: {memory: 128Mi}
