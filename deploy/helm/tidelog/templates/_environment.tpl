@@ -21,8 +21,8 @@ A variable can refer only to those above it.
 {{- end }}
 - {name: TIDELOG_DATA_DIR, value: /var/lib/tidelog/data}
 - {name: TIDELOG_INITIAL_BROKERS, value: {{ join "," $initial | quote }}}
-# An empty broker also asks the ready brokers, so it never forms a second cluster beside them.
-- {name: TIDELOG_SEEDS, value: "tidelog:7171"}
+# An empty broker asks every pod behind this name, so it never forms a second cluster beside them.
+- {name: TIDELOG_SEEDS, value: "tidelog-brokers:7171"}
 - {name: TIDELOG_REPLICAS_AUTO_REPLACE, value: {{ quote .Values.autoReplace }}}
 - {name: TIDELOG_LISTENER_INTERNAL_BIND, value: "0.0.0.0:7171"}
 - {name: TIDELOG_LISTENER_INTERNAL_ADVERTISED, value: "$(POD_NAME).tidelog-brokers:7171"}

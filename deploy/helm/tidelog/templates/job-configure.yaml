@@ -43,7 +43,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   # A step can fail because a rollout restarts the broker that it was using.
-  backoffLimit: 3
+  backoffLimit: 4
   ttlSecondsAfterFinished: 86400
   template:
     {{- include "tidelog.jobPod" (list . $steps) | nindent 4 }}

@@ -17,8 +17,8 @@ spec:
     - {name: internal, port: 7171, targetPort: internal}
     - {name: http, port: 8071, targetPort: http}
 ---
-# The bootstrap address for clients and for brokers with an empty volume. It routes only to ready
-# brokers. The console is left out, because a login is valid only on the broker that accepted it.
+# The bootstrap address for clients, which routes only to ready brokers. The console is left out,
+# because a login is valid only on the broker that accepted it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -30,4 +30,5 @@ spec:
     {{- range $name, $port := omit $ports "console" }}
     - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}}
     {{- end }}
+    # The seed of the Kustomize component `grow`, whose pods the chart may take over.
     - {name: internal, port: 7171, targetPort: internal}
