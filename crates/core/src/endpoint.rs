@@ -56,6 +56,17 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
+    const ALL: [Self; 8] = [
+        Self::Client,
+        Self::Internal,
+        Self::Http,
+        Self::Kafka,
+        Self::Amqp,
+        Self::Sqs,
+        Self::Console,
+        Self::Registry,
+    ];
+
     /// The name, as in the configuration and in the broker registry.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -105,6 +116,17 @@ impl ListenerId {
         Self { endpoint, network }
     }
 
+    /// The inverse of [`ListenerId::name`]. Returns `None` if this version does not know the protocol.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let (protocol, network) = match name.split_once('@') {
+            Some((protocol, network)) => (protocol, Some(network.into())),
+            None => (name, None),
+        };
+        let endpoint = Endpoint::ALL.into_iter().find(|endpoint| endpoint.as_str() == protocol)?;
+        Some(Self::new(endpoint, network))
+    }
+
     /// The name in the broker registry, in metrics and in logs: `kafka` or `kafka@external`.
     #[must_use]
     pub fn name(&self) -> Cow<'static, str> {
@@ -133,5 +155,21 @@ impl From<Endpoint> for ListenerId {
 impl fmt::Display for ListenerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_name_parses_back() {
+        for endpoint in Endpoint::ALL {
+            for network in [None, Some("external".into())] {
+                let id = ListenerId::new(endpoint, network);
+                assert_eq!(ListenerId::parse(&id.name()), Some(id));
+            }
+        }
+        assert_eq!(ListenerId::parse("mqtt@external"), None);
     }
 }

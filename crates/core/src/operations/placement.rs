@@ -6,6 +6,7 @@ use tidelog_state::metadata::{Broker, Machine};
 use tidelog_types::{RaftGroupId, TopicId};
 
 use crate::cluster::Cluster;
+use crate::endpoint::ListenerId;
 use crate::replicas::reassignment::format_ids;
 
 /// How many partitions a warning names.
@@ -79,12 +80,13 @@ fn rack_settings(machine: &Machine) -> Option<String> {
 
 fn missing_networks(machine: &Machine) -> Vec<String> {
     let listeners = registered(machine).flat_map(|broker| &broker.addresses);
-    let named = listeners.filter_map(|it| Some((&*it.listener, it.listener.split_once('@')?)));
-    let missing = BTreeSet::from_iter(named).into_iter().filter_map(|(listener, (protocol, network))| {
+    let names = BTreeSet::from_iter(listeners.map(|address| &*address.listener));
+    let missing = names.into_iter().filter_map(|listener| {
+        let section = ListenerId::parse(listener).filter(|id| id.network.is_some())?.section();
         let without = registered(machine).filter(|broker| broker.address(listener).is_none());
         let ids = format_ids(without.map(|broker| broker.id));
         (!ids.is_empty()).then(|| {
-            format!("network.{network}.{protocol} is missing on broker {ids}: that network's clients cannot reach the partitions there")
+            format!("{section} is missing on broker {ids}: that network's clients cannot reach the partitions there")
         })
     });
     missing.collect()

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use serde::Serialize;
+use tidelog_broker::{Endpoint, ListenerId};
 use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, Listener};
 use tidelog_types::{FeatureLevel, FeatureLevels};
@@ -119,21 +120,22 @@ impl BrokerView {
         status.extend((self.alive && self.controller).then_some("controller"));
         status.extend(self.draining.then_some("draining"));
         let own = self.addresses.iter().find(|it| it.address == self.own_address);
-        let network = own.and_then(|it| it.listener.strip_prefix("client")).unwrap_or_default();
+        let network = own.and_then(|own| ListenerId::parse(&own.listener)?.network);
+        let on_own_network = |endpoint| ListenerId::new(endpoint, network.clone()).name();
         vec![
             self.broker.to_string(),
             status.join(", "),
             or_dash(self.rack.as_ref()),
             self.leaders.to_string(),
             self.replicas.to_string(),
-            self.address(&format!("client{network}")),
+            self.address(&on_own_network(Endpoint::Client)),
             self.address("internal"),
             self.address("http"),
             self.incarnation.to_string(),
             or_dash(self.version.as_ref()),
             or_dash(self.commit.as_ref()),
             or_dash(self.feature_levels.as_ref().map(LevelsView::show)),
-            self.address(&format!("kafka{network}")),
+            self.address(&on_own_network(Endpoint::Kafka)),
         ]
     }
 

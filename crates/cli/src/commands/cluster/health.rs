@@ -7,18 +7,19 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tidelog_client::Client;
-use tidelog_client::admin::{self, Health, HealthStatus};
-use tidelog_types::{BrokerId, Timestamp, TopicPartition};
+use tidelog_client::admin::{self, BrokerDescription, Health, HealthStatus};
+use tidelog_types::{Timestamp, TopicPartition};
 use tokio::time::{sleep, timeout};
 
 use super::outage::Outage;
+use super::reachability;
 use crate::connection::connect;
 use crate::terminal::moment::now;
 use crate::terminal::{Exit, Failure, Globals, Interrupt, Output, Page, Zone};
 
 /// How often `--watch` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the broker's warnings may delay the report.
+/// How long listing the brokers, and then asking one for its warnings, may each delay the report.
 const WARNINGS_TIMEOUT: Duration = Duration::from_secs(1);
 const KIND: &str = "cluster.health";
 /// The maximum number of partitions named in text output. JSON lists all that the broker returns.
@@ -96,10 +97,14 @@ async fn watch(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure
     let mut client = None;
     loop {
         let health = refresh(globals, &mut client).await;
-        let health = health.unwrap_or_else(|failure| HealthView::unreachable(&failure));
+        let mut health = health.unwrap_or_else(|failure| HealthView::unreachable(&failure));
         let exit = health.exit();
         let healthy = health.healthy;
         if shown.as_ref().is_none_or(|shown| !health.is_equivalent(shown)) {
+            // Collecting the warnings connects to every broker, so only do it for a printed report.
+            if let Some(client) = &client {
+                health.add_warnings(client).await;
+            }
             health.print(globals.output())?;
             shown = Some(health);
         }
@@ -117,27 +122,26 @@ async fn refresh(globals: &Globals, client: &mut Option<Client>) -> Result<Healt
         Some(client) => client,
         None => connect(globals).await?,
     };
-    let health = fetch(&connected).await?;
+    let health = connected.admin().health().await?.into();
     *client = Some(connected);
     Ok(health)
 }
 
 /// Fetches the cluster's health.
 pub(crate) async fn fetch(client: &Client) -> Result<HealthView, Failure> {
-    let health = client.admin().health().await?;
-    let warnings = timeout(WARNINGS_TIMEOUT, warnings(client, health.answered_by));
-    let (warnings, unreachable) = tokio::join!(warnings, super::reachability::warnings(client));
-    let mut view = HealthView::from(health);
-    view.warnings.extend(warnings.ok().flatten().unwrap_or_default());
-    view.warnings.extend(unreachable);
+    let mut view = HealthView::from(client.admin().health().await?);
+    view.add_warnings(client).await;
     Ok(view)
 }
 
 /// Returns `None` if the broker is too old to have warnings, or the caller may not see them.
-async fn warnings(client: &Client, id: BrokerId) -> Option<Vec<String>> {
-    let brokers = client.admin().cluster().await.ok()?.brokers;
-    let broker = brokers.into_iter().find(|broker| broker.id == id)?;
-    Some(client.security().describe_at(&broker.address).await.ok()?.warnings)
+async fn security_warnings(
+    client: &Client,
+    broker: Option<&BrokerDescription>,
+) -> Option<Vec<String>> {
+    let described =
+        timeout(WARNINGS_TIMEOUT, client.security().describe_at(&broker?.address)).await;
+    Some(described.ok()?.ok()?.warnings)
 }
 
 impl From<Health> for HealthView {
@@ -177,6 +181,21 @@ impl From<Health> for HealthView {
 impl HealthView {
     fn unreachable(failure: &Failure) -> Self {
         Self { status: "unreachable", summary: failure.to_string(), ..Self::default() }
+    }
+
+    /// Adds the security warnings of the broker that responded, and the brokers that this machine
+    /// cannot reach.
+    async fn add_warnings(&mut self, client: &Client) {
+        let Ok(Ok(cluster)) = timeout(WARNINGS_TIMEOUT, client.admin().cluster()).await else {
+            return;
+        };
+        let responder = cluster.brokers.iter().find(|broker| Some(broker.id.0) == self.answered_by);
+        let (security, unreachable) = tokio::join!(
+            security_warnings(client, responder),
+            reachability::warnings(&cluster.brokers)
+        );
+        self.warnings.extend(security.unwrap_or_default());
+        self.warnings.extend(unreachable);
     }
 
     /// Compares two reports, ignoring elapsed time, which broker responded, and its own warnings.

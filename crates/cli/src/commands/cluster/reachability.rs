@@ -6,20 +6,16 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tidelog_broker::config::HostPort;
 use tidelog_broker::{Endpoint, ListenerId};
-use tidelog_client::Client;
 use tidelog_client::admin::BrokerDescription;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long listing the brokers, and then connecting to them, may each delay the report.
+/// How long connecting to the brokers may delay the report.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One line for each live broker that refuses connections at its address on the caller's network.
-pub(super) async fn warnings(client: &Client) -> Vec<String> {
-    let Ok(Ok(cluster)) = timeout(TIMEOUT, client.admin().cluster()).await else {
-        return Vec::new();
-    };
-    let live = cluster.brokers.iter().filter(|broker| broker.alive && !broker.address.is_empty());
+pub(super) async fn warnings(brokers: &[BrokerDescription]) -> Vec<String> {
+    let live = brokers.iter().filter(|broker| broker.alive && !broker.address.is_empty());
     join_all(live.map(try_address)).await.into_iter().flatten().collect()
 }
 
@@ -38,6 +34,6 @@ fn section_of(broker: &BrokerDescription) -> String {
     let listener = broker.listeners.iter().find(|listener| {
         HostPort { host: listener.host.clone(), port: listener.port }.to_string() == broker.address
     });
-    let network = listener.and_then(|listener| listener.name.split_once('@'));
-    ListenerId::new(Endpoint::Client, network.map(|(_, name)| name.into())).section()
+    let network = listener.and_then(|listener| ListenerId::parse(&listener.name)?.network);
+    ListenerId::new(Endpoint::Client, network).section()
 }

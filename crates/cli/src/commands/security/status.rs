@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
+use tidelog_broker::ListenerId;
 use tidelog_client::Client;
 use tidelog_client::admin::{BrokerDescription, ListenerTls};
 use tidelog_tls::format_time;
@@ -205,12 +206,9 @@ impl Status {
     fn page(&self, uses_tls: bool) -> Page {
         let mut page = Page::new().table(COLUMNS, self.brokers.iter().flat_map(BrokerStatus::rows));
         for NextStep { listener, mode, safe, obstacles } in &self.next_steps {
-            let step = match listener.split_once('@') {
-                Some((protocol, network)) => {
-                    format!("network.{network}.{protocol}.tls.mode = {mode}")
-                }
-                None => format!("listener.{listener}.tls.mode = {mode}"),
-            };
+            let section = ListenerId::parse(listener)
+                .map_or_else(|| format!("listener.{listener}"), |id| id.section());
+            let step = format!("{section}.tls.mode = {mode}");
             page = match safe {
                 true => page.verdict(true, format!("safe to set {step}, one broker at a time")),
                 false => {
