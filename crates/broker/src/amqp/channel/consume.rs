@@ -134,8 +134,7 @@ impl Consuming {
     }
 
     fn await_ack(&mut self, cx: &Context, tag: u64, held: Held, queue: &QueueHandle) {
-        let timeout = consumer_timeout(queue.queue()).or(cx.core.amqp_consumer_timeout());
-        let timeout = timeout.unwrap_or(ACK_TIMEOUT);
+        let timeout = consumer_timeout(queue.queue()).unwrap_or_else(|| cx.consumer_timeout());
         let at = Instant::now().checked_add(timeout).filter(|_| !timeout.is_zero());
         let deadline = at.map(|at| Deadline { at, tag, timeout });
         self.deadlines.extend(deadline);

@@ -91,6 +91,11 @@ impl Context {
         }
     }
 
+    /// `listener.amqp.consumer_timeout`, or its default. Zero means no limit.
+    fn consumer_timeout(&self) -> Duration {
+        self.core.amqp_consumer_timeout().unwrap_or(ACK_TIMEOUT)
+    }
+
     pub(super) async fn finish_publishes(&mut self) {
         while let Some(published) = self.publishes.next().await {
             self.published.push(published);

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::publish::{Outcome, Published, SHARE_EXCEEDED, grow_share};
 use super::routed::Routed;
-use super::{ACK_TIMEOUT, Channel, Context};
+use super::{Channel, Context};
 use crate::amqp::fault::Fault;
 
 const TX_COMMIT: (u16, u16) = (90, 20);
@@ -56,7 +56,7 @@ impl Transaction {
         grow_share(cx, &mut of_user, bytes, USER_EXCEEDED).await?;
         self.messages.push(message);
         self.memory.extend([of_connection, of_broker, of_user]);
-        let timeout = cx.core.amqp_consumer_timeout().unwrap_or(ACK_TIMEOUT);
+        let timeout = cx.consumer_timeout();
         self.timer.get_or_insert_with(|| (Instant::now(), timeout));
         Ok(())
     }
