@@ -68,15 +68,11 @@ fn configure(broker: &Broker, directory: &Directory) -> Result<(), Failure> {
     let failed = |err| Failure::because(format!("cannot update {}", path.display()), &err);
     let mut text = std::fs::read_to_string(path).map_err(failed)?;
     text += &format!("\n[security]\n{}", security_section(directory.admin_token_hash()?));
-    for name in [
-        Endpoint::Client,
-        Endpoint::Internal,
-        Endpoint::Kafka,
-        Endpoint::Amqp,
-        Endpoint::Sqs,
-        Endpoint::Registry,
-    ] {
-        text += &format!("\n[listener.{name}.tls]\n{}", directory.tls_section(broker.id(), name));
+    let tls = |listener| directory.tls_section(broker.id(), listener);
+    text += &format!("\n[tls]\n{}", tls(Endpoint::Client));
+    text += &format!("\n[listener.internal.tls]\n{}", tls(Endpoint::Internal));
+    for name in [Endpoint::Http, Endpoint::Console] {
+        text += &format!("\n[listener.{name}.tls]\nmode = \"off\"\n");
     }
     std::fs::write(path, text).map_err(failed)
 }
