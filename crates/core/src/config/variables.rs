@@ -60,18 +60,16 @@ impl fmt::Display for UnknownVariable {
 
 /// Returns the `TIDELOG_*` variables among `names` that neither the broker nor the CLI reads.
 pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<UnknownVariable> {
-    let mut known: Vec<String> = KEYS.iter().map(Key::variable).collect();
-    known.extend(CLI.map(|name| format!("{PREFIX}{name}")));
     let unknown = |name: String| {
         let rest = name.strip_prefix(PREFIX)?;
-        if known.contains(&name)
+        if CLI.contains(&rest)
             || keys::name_of_variable(&name).is_some()
             || is_tooling(rest)
             || is_service_link(&name)
         {
             return None;
         }
-        Some(UnknownVariable { suggestion: closest(rest, &known), name })
+        Some(UnknownVariable { suggestion: closest(rest), name })
     };
     names.into_iter().filter_map(unknown).collect()
 }
@@ -90,11 +88,12 @@ pub(super) fn is_service_link(name: &str) -> bool {
         || name.rsplit_once("_PORT_").is_some_and(names_a_port)
 }
 
-fn closest(name: &str, known: &[String]) -> Option<String> {
+fn closest(name: &str) -> Option<String> {
+    let known = KEYS.iter().map(Key::variable).chain(CLI.map(|name| format!("{PREFIX}{name}")));
     let name = name.to_uppercase();
-    let scored = known.iter().map(|one| (strsim::jaro_winkler(&name, &one[PREFIX.len()..]), one));
+    let scored = known.map(|one| (strsim::jaro_winkler(&name, &one[PREFIX.len()..]), one));
     let (score, best) = scored.max_by(|a, b| a.0.total_cmp(&b.0))?;
-    (score >= SIMILARITY_MIN).then(|| best.clone())
+    (score >= SIMILARITY_MIN).then_some(best)
 }
 
 #[cfg(test)]
