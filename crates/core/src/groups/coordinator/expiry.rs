@@ -10,10 +10,11 @@ use futures_util::future::join_all;
 use tidelog_raft::{CommandError, Coordinator};
 use tidelog_state::group::{Command, Group, OffsetChange};
 use tidelog_state::metadata::{Machine, TopicState};
-use tidelog_types::{GroupName, RaftGroupId, Timestamp, TopicId};
+use tidelog_types::{GroupName, RaftGroupId, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 
+use super::sessions::Awaited;
 use super::{kafka, new_partitions};
 use crate::cluster::Cluster;
 use crate::coordinator::{LocalCoordinator, coordinators};
@@ -167,11 +168,11 @@ fn expire_commands(
     for (name, group) in groups {
         for (member_id, member) in group.members() {
             let silent = core.sessions.silence(id, name, member_id) > member.session_timeout;
-            // A classic member of a mixed group has one rebalance timeout for each join that it owes.
-            // A join restarts the timer, so `Timestamp(0)` only marks that the timer is running.
-            let owes_join = group.must_rejoin(member_id.as_str());
-            let since = if owes_join { Some(Timestamp(0)) } else { member.revoking_since };
-            let revoking = core.sessions.revoking(id, name, member_id, since);
+            let awaited = match group.must_rejoin(member_id.as_str()) {
+                true => Some(Awaited::Join),
+                false => member.revoking_since.map(Awaited::Revocation),
+            };
+            let revoking = core.sessions.revoking(id, name, member_id, awaited);
             if silent || revoking > member.rebalance_timeout {
                 let reason = if silent { "session timeout" } else { "rebalance timeout" };
                 let client_id = member.client_id.as_str();

@@ -16,6 +16,19 @@ use super::KafkaMemory;
 #[derive(Debug, Default)]
 pub(crate) struct Sessions(Mutex<BTreeMap<RaftGroupId, Session>>);
 
+/// What a member must do within its rebalance timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// Release the partitions that were revoked at this time in the coordinator's log.
+    ///
+    /// The time only identifies the revocation, and is not used to measure the wait. It may come
+    /// from another broker's skewed clock, and the wait must exclude time without a leader, when
+    /// members cannot release partitions.
+    Revocation(Timestamp),
+    /// Join again, as a classic member of a mixed group. Each join restarts the timer.
+    Join,
+}
+
 /// The heartbeat times for one coordinator in one term.
 #[derive(Debug)]
 struct Session {
@@ -28,10 +41,8 @@ struct Session {
     /// without a recorded heartbeat must have just joined.
     checked: bool,
     heartbeats: BTreeMap<(GroupName, MemberId), Instant>,
-    /// The members that must release revoked partitions, each with two times. The first is the
-    /// revocation's timestamp in the coordinator's log, which identifies the revocation. The second
-    /// is when this leader first saw it, by the local clock.
-    revoking: BTreeMap<(GroupName, MemberId), (Timestamp, Instant)>,
+    /// What this leader awaits from each member, and since when by the local clock.
+    revoking: BTreeMap<(GroupName, MemberId), (Awaited, Instant)>,
     kafka: KafkaMemory,
 }
 
@@ -146,29 +157,25 @@ impl Sessions {
         heartbeats.or_insert(first).elapsed()
     }
 
-    /// How long this leader has been waiting for the member to release its revoked partitions.
-    ///
-    /// `since` is the revocation's timestamp in the coordinator's log. It only identifies the
-    /// revocation, and is not used to measure the wait. It may come from another broker's skewed
-    /// clock, and the wait must exclude time without a leader, when members cannot release
-    /// partitions.
+    /// How long this leader has been waiting for the member to do what is `awaited`. The timer
+    /// restarts whenever that changes.
     pub(crate) fn revoking(
         &self,
         coordinator: RaftGroupId,
         group: &GroupName,
         member: &MemberId,
-        since: Option<Timestamp>,
+        awaited: Option<Awaited>,
     ) -> Duration {
         let mut sessions = self.lock();
         let Some(session) = sessions.get_mut(&coordinator) else { return Duration::ZERO };
         let key = (group.clone(), member.clone());
-        let Some(since) = since else {
+        let Some(awaited) = awaited else {
             session.revoking.remove(&key);
             return Duration::ZERO;
         };
-        let seen = session.revoking.entry(key).or_insert((since, Instant::now()));
-        if seen.0 != since {
-            *seen = (since, Instant::now());
+        let seen = session.revoking.entry(key).or_insert((awaited, Instant::now()));
+        if seen.0 != awaited {
+            *seen = (awaited, Instant::now());
         }
         seen.1.elapsed()
     }
@@ -230,7 +237,9 @@ mod tests {
         let sessions = Sessions::default();
         let coordinator = RaftGroupId::new(TopicId::CONSUMER_GROUPS, PartitionId(3));
         let (group, member) = (GroupName::new("g").unwrap(), MemberId::new("m").unwrap());
-        let revoking = |since| sessions.revoking(coordinator, &group, &member, since);
+        let revoking = |since: Option<Timestamp>| {
+            sessions.revoking(coordinator, &group, &member, since.map(Awaited::Revocation))
+        };
         sessions.lead(coordinator, Term(1));
         assert_eq!(revoking(Some(Timestamp(5))), Duration::ZERO);
         tokio::time::advance(SECOND).await;
