@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::active::{ActiveQueue, Head};
-use super::budget::{BYTES_PER_ROUND_MAX, Budget, RECORDS_PER_ROUND_MAX};
+use super::budget::{BYTES_PER_ROUND_MAX, RECORDS_PER_ROUND_MAX, ReadBudget};
 use super::records::Next;
 use super::stored::Stored;
 use crate::Error;
@@ -67,21 +67,20 @@ impl ActiveQueue {
             return self.read_lanes(cx, now).await;
         }
         let (wanted, bytes_wanted) = self.demand();
-        let mut budget = Budget::new();
-        let mut bytes = 0;
+        let mut budget = ReadBudget::new();
         while !budget.is_spent() {
             let Peeked::Record(head) = self.peek(cx).await? else { return Ok(()) };
             if !self.has_room() {
                 return Ok(());
             }
             let leasable = self.backlog.leasable().len();
-            let is_wanted = leasable < wanted && (leasable == 0 || bytes < bytes_wanted);
+            let is_wanted =
+                leasable < wanted && (leasable == 0 || budget.bytes_spent() < bytes_wanted);
             let has_timer = head.info.due.is_some_and(|due| due > now)
                 || self.backlog.expiry_of(&head.info).is_some_and(|expiry| expiry < now);
             if !is_wanted && !has_timer {
                 return Ok(());
             }
-            bytes += head.bytes;
             budget.spend(head.bytes);
             self.admit(head, now);
             self.backlog.fire_timers(now);

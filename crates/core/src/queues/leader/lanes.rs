@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::active::ActiveQueue;
-use super::budget::Budget;
+use super::budget::ReadBudget;
 use super::cursor::Peeked;
 use super::leasing::Waiter;
 use super::records::{Next, not_on_disk};
@@ -86,7 +86,7 @@ impl ActiveQueue {
         &mut self,
         cx: &Context,
         priority: u8,
-        budget: &mut Budget,
+        budget: &mut ReadBudget,
         now: Timestamp,
     ) -> Result<usize, Error> {
         let Some(&lane) = self.backlog.table().lanes.get(&priority) else { return Ok(0) };
@@ -114,7 +114,7 @@ impl ActiveQueue {
 
     /// Returns whether the cursor is as far as it can go.
     async fn sort_new_records(&mut self, cx: &Context, now: Timestamp) -> Result<bool, Error> {
-        let mut budget = Budget::new();
+        let mut budget = ReadBudget::new();
         while !budget.is_spent() {
             let head = match self.peek(cx).await? {
                 Peeked::Record(head) => head,
@@ -137,7 +137,7 @@ impl ActiveQueue {
 
     async fn admit_from_lanes(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
         let (wanted, bytes_wanted) = self.demand();
-        let mut budget = Budget::new();
+        let mut budget = ReadBudget::new();
         let mut admitted_bytes = 0;
         let priorities = Vec::from_iter(self.backlog.table().lanes.keys().rev().copied());
         for priority in priorities {

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::active::ActiveQueue;
-use super::budget::{Budget, RECORDS_PER_ROUND_MAX};
+use super::budget::{RECORDS_PER_ROUND_MAX, ReadBudget};
 use super::cursor::Peeked;
 use super::tally::Tally;
 use crate::Error;
@@ -24,7 +24,7 @@ impl ActiveQueue {
         {
             self.resume_at = Some(Instant::now());
         }
-        let mut budget = Budget::new();
+        let mut budget = ReadBudget::new();
         for _ in 0..RECORDS_PER_ROUND_MAX {
             let may_evict = self.is_too_long(cx) && drops_head && !budget.is_spent();
             if !may_evict {
@@ -59,7 +59,7 @@ impl ActiveQueue {
     async fn admit_next(
         &mut self,
         cx: &Context,
-        budget: &mut Budget,
+        budget: &mut ReadBudget,
         now: Timestamp,
     ) -> Result<bool, Error> {
         if !self.has_room() {

@@ -12,7 +12,7 @@ use tidelog_types::{Offset, Timestamp};
 
 use super::Context;
 use super::active::ActiveQueue;
-use super::budget::Budget;
+use super::budget::ReadBudget;
 use super::records::Next;
 use crate::Error;
 
@@ -83,7 +83,7 @@ impl ActiveQueue {
         now: Timestamp,
     ) -> Result<bool, Error> {
         self.update_tally(cx, now);
-        let mut budget = Budget::with_bytes(BYTES_PER_ROUND_MAX);
+        let mut budget = ReadBudget::with_bytes(BYTES_PER_ROUND_MAX);
         while !budget.is_spent() {
             if self.tally.delayed.len() >= ENTRIES_PER_QUEUE_MAX {
                 return Ok(true);
