@@ -39,12 +39,14 @@ impl Known {
     /// checks against the code.
     pub(super) fn read() -> Self {
         let page = Page::read("docs/config.md").expect("docs/config.md exists");
-        // The pages call their example network `external`.
-        let example = |protocol: &str| {
-            let text = page.text.replace("NAME.PROTOCOL", &format!("external.{protocol}"));
-            text.replace("NAME_PROTOCOL", &format!("EXTERNAL_{}", protocol.to_uppercase()))
-        };
-        let text = [page.text.clone(), example("client"), example("kafka")].concat();
+        // The pages call their example network `external`, and the Compose files have `bridge`.
+        let examples = ["external.client", "external.kafka", "bridge.client", "bridge.kafka"].map(
+            |listener| {
+                let text = page.text.replace("NAME.PROTOCOL", listener);
+                text.replace("NAME_PROTOCOL", &listener.replace('.', "_").to_uppercase())
+            },
+        );
+        let text = page.text.clone() + &examples.concat();
         let keys = first_column(&text);
         let mut variables: BTreeSet<String> =
             OTHER_VARIABLES.into_iter().map(str::to_owned).collect();
