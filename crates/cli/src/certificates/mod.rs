@@ -21,6 +21,7 @@ mod files;
 mod issue;
 mod kubernetes;
 mod manifest;
+mod own_files;
 mod rotation;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ use self::files::Files;
 pub(crate) use self::issue::{client_name, principal};
 pub(crate) use self::kubernetes::Namespace;
 use self::manifest::{Manifest, Rotation};
+pub(crate) use self::own_files::copy_own_files;
 pub(crate) use self::rotation::Step;
 use crate::terminal::{Failure, TlsOptions};
 

@@ -8,9 +8,11 @@ mod health;
 mod info;
 mod log_level;
 mod outage;
+mod pre_stop;
 mod reachability;
 mod rebalance;
 mod remove;
+mod resize;
 
 use std::process::ExitCode;
 
@@ -31,6 +33,8 @@ pub(crate) enum ClusterCommand {
     Health(health::HealthArgs),
     /// Check whether a broker or a rack can be stopped safely; exit with 10 if not
     CanStop(can_stop::CanStopArgs),
+    /// Wait until the quorum no longer needs a broker, as its container's preStop hook
+    PreStop(pre_stop::PreStopArgs),
     /// List the brokers
     #[command(visible_alias = "ls")]
     Brokers,
@@ -41,6 +45,8 @@ pub(crate) enum ClusterCommand {
     Remove(remove::RemoveArgs),
     /// Spread replicas and leaders evenly across the brokers
     Rebalance(rebalance::RebalanceArgs),
+    /// Drain and remove the brokers above ID N, wait for those up to N, and rebalance
+    Resize(resize::ResizeArgs),
     /// Enable new features after upgrading all brokers, by raising the cluster's feature level
     /// (like Kafka's metadata.version); this cannot be undone
     FinalizeUpgrade(finalize_upgrade::FinalizeUpgradeArgs),
@@ -54,10 +60,12 @@ pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode
         ClusterCommand::Info => block_on(info::run(globals)),
         ClusterCommand::Health(args) => block_on(health::run(globals, &args)),
         ClusterCommand::CanStop(args) => block_on(can_stop::run(globals, &args)),
+        ClusterCommand::PreStop(args) => block_on(pre_stop::run(globals, &args)),
         ClusterCommand::Brokers => block_on(brokers::run(globals)),
         ClusterCommand::Drain(args) => block_on(drain::run(globals, &args)),
         ClusterCommand::Remove(args) => block_on(remove::run(globals, &args)),
         ClusterCommand::Rebalance(args) => block_on(rebalance::run(globals, &args)),
+        ClusterCommand::Resize(args) => block_on(resize::run(globals, &args)),
         ClusterCommand::FinalizeUpgrade(args) => block_on(finalize_upgrade::run(globals, &args)),
         ClusterCommand::LogLevel(args) => block_on(log_level::run(globals, &args)),
     }

@@ -2,6 +2,7 @@
 
 mod admin_token;
 mod authorization;
+mod copy_keys;
 mod init;
 mod issue;
 mod rotate;
@@ -28,6 +29,8 @@ pub(crate) enum SecurityCommand {
     Issue(issue::IssueArgs),
     /// Replace the CAs without downtime, in three steps
     RotateCa(rotate::RotateArgs),
+    /// Copy one broker's keys and certificates out of a Kubernetes volume that holds all brokers'
+    CopyKeys(copy_keys::CopyKeysArgs),
     /// Create an administrator's token, and print its hash for the brokers' configuration
     AdminToken(admin_token::AdminTokenArgs),
     /// Show each broker's TLS and authorization modes, and whether it is safe to move to the next mode
@@ -40,6 +43,7 @@ pub(crate) fn run(globals: &Globals, command: SecurityCommand) -> Result<ExitCod
         SecurityCommand::Init(args) => init::run(&args)?.print(globals, "security.init"),
         SecurityCommand::Issue(args) => issue::run(&args)?.print(globals, "security.issue"),
         SecurityCommand::RotateCa(args) => rotate::run(&args)?.print(globals, "security.rotate-ca"),
+        SecurityCommand::CopyKeys(args) => block_on(copy_keys::run(globals, &args)),
         SecurityCommand::AdminToken(args) => admin_token::run(globals, &args),
         SecurityCommand::Status(args) => block_on(status::run(globals, &args)),
     }

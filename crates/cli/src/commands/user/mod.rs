@@ -7,14 +7,15 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tidelog_client::security::{Applied, UserDescription};
+use tidelog_client::security::UserDescription;
+use tidelog_client::{BrokerId, Client};
 use tidelog_types::ErrorCode;
 use tidelog_types::user::validate_user_name;
 
 use self::password::PasswordArgs;
-use crate::connection::{connect, warn_unconfirmed};
+use crate::connection::{Access, connect, warn_unconfirmed};
 use crate::terminal::principal::user_name;
-use crate::terminal::{Column, Failure, Globals, Page, confirm};
+use crate::terminal::{Column, Failure, Globals, Login, Page, Target, confirm};
 
 /// The next step after an unknown user.
 pub(crate) const LIST_USERS: &str = "list the users: tidelog user list";
@@ -26,7 +27,7 @@ pub(crate) enum UserCommand {
     #[command(after_help = "Examples:\n  tidelog user create alice\n  \
         tidelog user create alice --password-file alice.txt\n  \
         tidelog user create billing --no-password")]
-    Create(ChangeArgs),
+    Create(CreateArgs),
     /// Replace or remove a user's password, which logs out the clients that used the old one
     SetPassword(ChangeArgs),
     /// Delete a user with its password, tokens, ACLs and quotas
@@ -41,6 +42,16 @@ pub(crate) enum UserCommand {
     List,
     /// Show the principal that your credentials authenticate as
     Whoami,
+}
+
+/// Arguments of `user create`.
+#[derive(Args, Debug)]
+pub(crate) struct CreateArgs {
+    #[command(flatten)]
+    user: ChangeArgs,
+    /// If the user exists, succeed, and set the given password unless the user already has it
+    #[arg(long)]
+    or_update: bool,
 }
 
 /// Arguments of `user create` and `user set-password`.
@@ -94,11 +105,30 @@ pub(crate) fn stored_name(text: &str) -> Result<String, String> {
     Ok(name)
 }
 
-async fn create(globals: &Globals, args: &ChangeArgs) -> Result<ExitCode, Failure> {
-    let (password, globals) = args.password.read(globals)?;
+async fn create(globals: &Globals, args: &CreateArgs) -> Result<ExitCode, Failure> {
+    let name = &args.user.name;
+    let (password, globals) = args.user.password.read(globals)?;
     let security = connect(&globals).await?.security();
-    let applied = security.create_user(&args.name, password.as_deref()).await?;
-    print(&globals, "user.create", "created", &args.name, &applied)
+    let exists = args.or_update && security.users().await?.iter().any(|user| user.name == *name);
+    let (done, unconfirmed) = match password.as_deref() {
+        password if !exists => ("created", security.create_user(name, password).await?.unconfirmed),
+        // Setting the same password again would log out the user's clients.
+        Some(password) if !can_log_in(&globals, name, password).await => {
+            ("set the password of", security.set_password(name, Some(password)).await?.unconfirmed)
+        }
+        _ => ("kept", Vec::new()),
+    };
+    print(&globals, "user.create", done, name, &unconfirmed)
+}
+
+/// Tries a login, because brokers store only verifiers.
+async fn can_log_in(globals: &Globals, name: &str, password: &str) -> bool {
+    let Ok(target) = Target::find(globals) else { return false };
+    let login = Login::Password { user: name.to_owned(), password: password.to_owned() };
+    let access = Access { tls: target.tls.clone(), login: Some(login) };
+    let builder = Client::builder(&target.bootstrap).client_id("tidelog-cli");
+    let Ok(client) = access.configure(builder).connect().await else { return false };
+    client.security().who_am_i().await.is_ok_and(|identity| identity.method == "password")
 }
 
 async fn set_password(globals: &Globals, args: &ChangeArgs) -> Result<ExitCode, Failure> {
@@ -109,14 +139,14 @@ async fn set_password(globals: &Globals, args: &ChangeArgs) -> Result<ExitCode, 
     }
     let applied = security.set_password(&args.name, password.as_deref()).await?;
     let done = if password.is_some() { "set the password of" } else { "removed the password of" };
-    print(&globals, "user.set-password", done, &args.name, &applied)
+    print(&globals, "user.set-password", done, &args.name, &applied.unconfirmed)
 }
 
 async fn delete(globals: &Globals, name: &str) -> Result<ExitCode, Failure> {
     let security = connect(globals).await?.security();
     let consequence = "with its password, tokens, ACLs and quotas, and logs out its clients";
     confirm(globals, &format!("this deletes user {name} {consequence}"))?;
-    print(globals, "user.delete", "deleted", name, &security.delete_user(name).await?)
+    print(globals, "user.delete", "deleted", name, &security.delete_user(name).await?.unconfirmed)
 }
 
 fn print(
@@ -124,10 +154,9 @@ fn print(
     kind: &'static str,
     done: &str,
     user: &str,
-    applied: &Applied,
+    unconfirmed: &[BrokerId],
 ) -> Result<ExitCode, Failure> {
-    let changed =
-        Changed { user, unconfirmed_brokers: warn_unconfirmed(globals, &applied.unconfirmed) };
+    let changed = Changed { user, unconfirmed_brokers: warn_unconfirmed(globals, unconfirmed) };
     globals
         .output()
         .item(kind, &changed, |_| Page::new().sentence(format!("{done} user {user}")))?;
