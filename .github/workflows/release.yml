@@ -27,7 +27,8 @@ jobs:
         run: test "v$(cargo pkgid tidelog | sed 's/.*[#@]//')" = "$GITHUB_REF_NAME"
       - run: cargo build --locked --profile dist
       - run: target/dist/tidelog demo
-      - run: deploy/release/build
+      # The chart is the same for all platforms, so only one runner packages it.
+      - run: deploy/release/build ${{ matrix.runner != 'ubuntu-22.04' && '--no-chart' || '' }}
       - name: Keep each platform's checksums apart
         run: mv target/release-files/SHA256SUMS "target/release-files/$RUNNER_OS-$RUNNER_ARCH.sums"
       - uses: actions/upload-artifact@v4
