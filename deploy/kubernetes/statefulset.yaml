@@ -11,7 +11,8 @@ spec:
   # Broker ids start at 1.
   ordinals:
     start: 1
-  # Bootstrap needs all three brokers at once. Updates still replace one pod at a time.
+  # Bootstrap needs all three brokers at once. With this policy, the controller deletes a pod for an
+  # update even while another is down, so only the preStop hook protects the quorum.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -29,8 +30,8 @@ spec:
         app.kubernetes.io/name: tidelog
         app.kubernetes.io/component: broker
     spec:
-      # Covers the preStop hook's ten minutes, --stop-timeout and the final fsync.
-      terminationGracePeriodSeconds: 660
+      # Covers the preStop hook's seven days, --stop-timeout and the final fsync.
+      terminationGracePeriodSeconds: 604860
       automountServiceAccountToken: false
       # Service links would add variables such as TIDELOG_PORT, which are not broker settings.
       enableServiceLinks: false
@@ -88,10 +89,14 @@ spec:
             # A subdirectory of the volume, so that it is missing if the volume is not mounted.
             - name: TIDELOG_DATA_DIR
               value: /var/lib/tidelog/data
-            # The brokers that bootstrap the cluster. Do not change this list when you change
-            # `replicas`: use components/grow after the cluster has formed.
+            # The brokers that bootstrap the cluster. Never change this list: further brokers
+            # join through it.
             - name: TIDELOG_INITIAL_BROKERS
               value: 1@tidelog-1.tidelog-brokers:7171,2@tidelog-2.tidelog-brokers:7171,3@tidelog-3.tidelog-brokers:7171
+            # An empty broker asks every pod behind this name, so it never forms a second cluster
+            # beside them.
+            - name: TIDELOG_SEEDS
+              value: tidelog-brokers:7171
             - name: TIDELOG_LISTENER_CLIENT_BIND
               value: 0.0.0.0:7071
             # Includes the namespace, so that clients in other namespaces can resolve it.
@@ -192,10 +197,10 @@ spec:
             failureThreshold: 2
           lifecycle:
             preStop:
-              # Waits until every partition keeps its quorum without broker TIDELOG_BROKER_ID.
-              # It fails immediately unless User:CN=monitor has Describe on Cluster.
+              # Waits until every Raft group keeps its quorum without broker TIDELOG_BROKER_ID, or
+              # until the Service `tidelog` is deleted. User:CN=monitor needs Describe on Cluster.
               exec:
-                command: ["/usr/bin/tidelog", "cluster", "can-stop", "--wait", "10m"]
+                command: ["/usr/bin/tidelog", "cluster", "pre-stop", "--wait=604800s", "--while-resolves=tidelog"]
           # A broker uses at most 4620 MiB with the default limits, plus 1 MiB per replica
           # (docs/limits.md). The request equals the limit, so the node reserves all of it.
           resources:

@@ -1,6 +1,5 @@
-# Switches the pods from `initial_brokers` to `seeds`, to add brokers or replace a lost volume.
-# Existing brokers are unaffected. Never use it for the first start: every broker would wait for an
-# existing cluster.
+# Leaves the pods with only `seeds`. The base grows without it, so it exists for overlays that
+# already name it. Never use it for the first start: every broker would wait for an existing cluster.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 
