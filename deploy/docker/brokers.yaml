@@ -1,16 +1,17 @@
 # The three brokers that compose.yaml and compose.insecure.yaml extend. Start one of those files.
 #
-# The brokers use the host network, so 127.0.0.1 works for programs on the host and for containers
-# with `network_mode: host`.
+# The brokers run on Compose's bridge network, and serve gRPC and Kafka clients on two networks
+# (docs/networks.md):
+#   containers  connect to brokerN:7071 and brokerN:9092, the network `bridge`
+#   the host    connects to the published ports, which lead to the default network
 #
 # Variables that this file reads:
 #   TIDELOG_IMAGE  the image [tidelog:latest]
-#   ADDRESS        the brokers' client address [127.0.0.1]. Set it to an address of this machine to
-#                  serve remote clients.
+#   ADDRESS        the address of the published client ports [127.0.0.1]. Set it to an IP address of
+#                  this machine to serve remote clients.
 
 x-broker: &broker
   image: ${TIDELOG_IMAGE:-tidelog:latest}
-  network_mode: host
   restart: unless-stopped
   # A stopping broker takes up to 10 s to transfer its leaderships.
   stop_grace_period: 30s
@@ -25,7 +26,7 @@ x-broker: &broker
   logging:
     driver: json-file
     options: {max-size: 10m, max-file: "3"}
-  # Queries only this container's broker (TIDELOG_BOOTSTRAP).
+  # Queries only this container's broker, at 127.0.0.1:7071.
   healthcheck:
     test: [CMD, /usr/bin/tidelog, cluster, info, --timeout, 3s]
     interval: 10s
@@ -35,55 +36,80 @@ x-broker: &broker
 
 # Every configuration key has an environment variable: see docs/config.md.
 x-environment: &environment
-  # Must be the same on all three brokers, and must not change while the volumes exist.
-  TIDELOG_INITIAL_BROKERS: 1@127.0.0.1:7171,2@127.0.0.1:7172,3@127.0.0.1:7173
+  # Must be the same on all three brokers.
+  TIDELOG_INITIAL_BROKERS: 1@broker1:7171,2@broker2:7171,3@broker3:7171
   TIDELOG_LIMITS_CONNECTIONS: "128"
+  TIDELOG_NETWORK_BRIDGE_CLIENT_BIND: "0.0.0.0:7071"
+  TIDELOG_NETWORK_BRIDGE_KAFKA_BIND: "0.0.0.0:9092"
+  TIDELOG_LISTENER_CLIENT_BIND: "0.0.0.0:17071"
+  TIDELOG_LISTENER_KAFKA_BIND: "0.0.0.0:19092"
+  TIDELOG_LISTENER_INTERNAL_BIND: "0.0.0.0:7171"
+  TIDELOG_LISTENER_HTTP_BIND: "0.0.0.0:8071"
+  TIDELOG_LISTENER_AMQP_BIND: "0.0.0.0:5672"
+  TIDELOG_LISTENER_SQS_BIND: "0.0.0.0:9324"
+  TIDELOG_LISTENER_CONSOLE_BIND: "0.0.0.0:8080"
+  TIDELOG_LISTENER_REGISTRY_BIND: "0.0.0.0:8081"
 
 services:
   broker1:
     <<: *broker
     volumes: ["broker1:/var/lib/tidelog"]
+    ports:
+      - "${ADDRESS:-127.0.0.1}:7071:17071"
+      - "${ADDRESS:-127.0.0.1}:9092:19092"
+      - "${ADDRESS:-127.0.0.1}:5672:5672"
+      - "${ADDRESS:-127.0.0.1}:9324:9324"
+      - "${ADDRESS:-127.0.0.1}:8080:8080"
+      - "${ADDRESS:-127.0.0.1}:8081:8081"
+      - "127.0.0.1:8071:8071"
     environment:
       <<: *environment
       TIDELOG_BROKER_ID: "1"
-      TIDELOG_LISTENER_CLIENT_BIND: "${ADDRESS:-127.0.0.1}:7071"
-      TIDELOG_LISTENER_KAFKA_BIND: "${ADDRESS:-127.0.0.1}:9092"
-      TIDELOG_LISTENER_AMQP_BIND: "${ADDRESS:-127.0.0.1}:5672"
-      TIDELOG_LISTENER_SQS_BIND: "${ADDRESS:-127.0.0.1}:9324"
-      TIDELOG_LISTENER_CONSOLE_BIND: "${ADDRESS:-127.0.0.1}:8080"
-      TIDELOG_LISTENER_REGISTRY_BIND: "${ADDRESS:-127.0.0.1}:8081"
-      TIDELOG_LISTENER_INTERNAL_BIND: "127.0.0.1:7171"
-      TIDELOG_LISTENER_HTTP_BIND: "127.0.0.1:8071"
-      TIDELOG_BOOTSTRAP: "${ADDRESS:-127.0.0.1}:7071"
+      TIDELOG_NETWORK_BRIDGE_CLIENT_ADVERTISED: "broker1:7071"
+      TIDELOG_NETWORK_BRIDGE_KAFKA_ADVERTISED: "broker1:9092"
+      TIDELOG_LISTENER_CLIENT_ADVERTISED: "${ADDRESS:-127.0.0.1}:7071"
+      TIDELOG_LISTENER_KAFKA_ADVERTISED: "${ADDRESS:-127.0.0.1}:9092"
+      TIDELOG_LISTENER_HTTP_ADVERTISED: "127.0.0.1:8071"
+      TIDELOG_LISTENER_CONSOLE_HOST: broker1
 
   broker2:
     <<: *broker
     volumes: ["broker2:/var/lib/tidelog"]
+    ports:
+      - "${ADDRESS:-127.0.0.1}:7072:17071"
+      - "${ADDRESS:-127.0.0.1}:9093:19092"
+      - "${ADDRESS:-127.0.0.1}:5673:5672"
+      - "${ADDRESS:-127.0.0.1}:9325:9324"
+      - "${ADDRESS:-127.0.0.1}:8082:8080"
+      - "${ADDRESS:-127.0.0.1}:8083:8081"
+      - "127.0.0.1:8072:8071"
     environment:
       <<: *environment
       TIDELOG_BROKER_ID: "2"
-      TIDELOG_LISTENER_CLIENT_BIND: "${ADDRESS:-127.0.0.1}:7072"
-      TIDELOG_LISTENER_KAFKA_BIND: "${ADDRESS:-127.0.0.1}:9093"
-      TIDELOG_LISTENER_AMQP_BIND: "${ADDRESS:-127.0.0.1}:5673"
-      TIDELOG_LISTENER_SQS_BIND: "${ADDRESS:-127.0.0.1}:9325"
-      TIDELOG_LISTENER_CONSOLE_BIND: "${ADDRESS:-127.0.0.1}:8082"
-      TIDELOG_LISTENER_REGISTRY_BIND: "${ADDRESS:-127.0.0.1}:8083"
-      TIDELOG_LISTENER_INTERNAL_BIND: "127.0.0.1:7172"
-      TIDELOG_LISTENER_HTTP_BIND: "127.0.0.1:8072"
-      TIDELOG_BOOTSTRAP: "${ADDRESS:-127.0.0.1}:7072"
+      TIDELOG_NETWORK_BRIDGE_CLIENT_ADVERTISED: "broker2:7071"
+      TIDELOG_NETWORK_BRIDGE_KAFKA_ADVERTISED: "broker2:9092"
+      TIDELOG_LISTENER_CLIENT_ADVERTISED: "${ADDRESS:-127.0.0.1}:7072"
+      TIDELOG_LISTENER_KAFKA_ADVERTISED: "${ADDRESS:-127.0.0.1}:9093"
+      TIDELOG_LISTENER_HTTP_ADVERTISED: "127.0.0.1:8072"
+      TIDELOG_LISTENER_CONSOLE_HOST: broker2
 
   broker3:
     <<: *broker
     volumes: ["broker3:/var/lib/tidelog"]
+    ports:
+      - "${ADDRESS:-127.0.0.1}:7073:17071"
+      - "${ADDRESS:-127.0.0.1}:9094:19092"
+      - "${ADDRESS:-127.0.0.1}:5674:5672"
+      - "${ADDRESS:-127.0.0.1}:9326:9324"
+      - "${ADDRESS:-127.0.0.1}:8084:8080"
+      - "${ADDRESS:-127.0.0.1}:8085:8081"
+      - "127.0.0.1:8073:8071"
     environment:
       <<: *environment
       TIDELOG_BROKER_ID: "3"
-      TIDELOG_LISTENER_CLIENT_BIND: "${ADDRESS:-127.0.0.1}:7073"
-      TIDELOG_LISTENER_KAFKA_BIND: "${ADDRESS:-127.0.0.1}:9094"
-      TIDELOG_LISTENER_AMQP_BIND: "${ADDRESS:-127.0.0.1}:5674"
-      TIDELOG_LISTENER_SQS_BIND: "${ADDRESS:-127.0.0.1}:9326"
-      TIDELOG_LISTENER_CONSOLE_BIND: "${ADDRESS:-127.0.0.1}:8084"
-      TIDELOG_LISTENER_REGISTRY_BIND: "${ADDRESS:-127.0.0.1}:8085"
-      TIDELOG_LISTENER_INTERNAL_BIND: "127.0.0.1:7173"
-      TIDELOG_LISTENER_HTTP_BIND: "127.0.0.1:8073"
-      TIDELOG_BOOTSTRAP: "${ADDRESS:-127.0.0.1}:7073"
+      TIDELOG_NETWORK_BRIDGE_CLIENT_ADVERTISED: "broker3:7071"
+      TIDELOG_NETWORK_BRIDGE_KAFKA_ADVERTISED: "broker3:9092"
+      TIDELOG_LISTENER_CLIENT_ADVERTISED: "${ADDRESS:-127.0.0.1}:7073"
+      TIDELOG_LISTENER_KAFKA_ADVERTISED: "${ADDRESS:-127.0.0.1}:9094"
+      TIDELOG_LISTENER_HTTP_ADVERTISED: "127.0.0.1:8073"
+      TIDELOG_LISTENER_CONSOLE_HOST: broker3

@@ -1,4 +1,4 @@
-# Three brokers on one Linux machine, which require TLS and enforce ACLs.
+# Three brokers on one machine, which require TLS and enforce ACLs.
 #
 #   deploy/docker/build-image
 #   deploy/docker/certificates
