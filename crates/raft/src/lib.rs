@@ -133,7 +133,7 @@ pub use coordinator::Coordinator;
 pub use deprecated::*;
 pub use environment::Environment;
 pub use environment::clock::{Clock, SystemClock};
-pub use environment::connector::{BoxedIo, Connector, Dial, Io, TcpConnector};
+pub use environment::connector::{BoxedIo, Connector, Dial, Io, Lookup, TcpConnector};
 pub use environment::executor::{
     Executor, InlineExecutor, Job, ThreadExecutor, run as run_blocking,
 };

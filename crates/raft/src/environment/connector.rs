@@ -1,12 +1,14 @@
 //! Opens connections to other brokers, behind a trait so that simulations can replace the network.
 
-use std::future::Future;
+use std::collections::BTreeSet;
+use std::future::{self, Future};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::{fmt, io};
 
 use tidelog_types::BrokerId;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 
 /// A byte stream to a broker.
 pub trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -19,6 +21,9 @@ pub type BoxedIo = Box<dyn Io>;
 /// A connection attempt in progress.
 pub type Dial = Pin<Box<dyn Future<Output = io::Result<BoxedIo>> + Send>>;
 
+/// A name lookup in progress.
+pub type Lookup = Pin<Box<dyn Future<Output = Vec<String>> + Send>>;
+
 /// Opens connections to brokers.
 pub trait Connector: Send + Sync + fmt::Debug + 'static {
     /// Connects to `address`, a `host:port`.
@@ -28,6 +33,12 @@ pub trait Connector: Send + Sync + fmt::Debug + 'static {
     /// brokers fails if another one responds.
     fn connect_to(&self, address: String, _broker: Option<BrokerId>) -> Dial {
         self.connect(address)
+    }
+
+    /// Returns one address for each host behind `address`. A name that cannot be resolved is
+    /// returned as it is, so that connecting reports the error.
+    fn resolve(&self, address: String) -> Lookup {
+        Box::pin(future::ready(vec![address]))
     }
 }
 
@@ -41,6 +52,21 @@ impl Connector for TcpConnector {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(stream) as BoxedIo)
+        })
+    }
+
+    fn resolve(&self, address: String) -> Lookup {
+        Box::pin(async move {
+            let found = lookup_host(address.as_str()).await.into_iter().flatten();
+            let mut hosts: BTreeSet<SocketAddr> = found.collect();
+            // A dual-stack host has an address in each family, and may listen on only one of them.
+            if hosts.iter().any(SocketAddr::is_ipv4) {
+                hosts.retain(SocketAddr::is_ipv4);
+            }
+            match hosts.len() {
+                0 | 1 => vec![address],
+                _ => hosts.iter().map(ToString::to_string).collect(),
+            }
         })
     }
 }

@@ -173,6 +173,21 @@ impl Peer {
         self.address.send_if_modified(|known| std::mem::replace(known, address) != *known);
     }
 
+    /// Marks a peer that was never reached as dead. Without an address it would stay unknown, and
+    /// leaders would keep reading entries for it.
+    pub(crate) fn presume_dead(&self) {
+        let mark = |status: &mut PeerStatus| {
+            let is_unknown = *status == PeerStatus::Unknown;
+            if is_unknown {
+                *status = PeerStatus::Dead;
+            }
+            is_unknown
+        };
+        if self.status.send_if_modified(mark) {
+            self.report_death();
+        }
+    }
+
     /// Records the address that the peer advertised.
     pub(crate) fn set_advertised(&self, address: &str) {
         self.observed.locked().advertised = Some(address.to_owned());

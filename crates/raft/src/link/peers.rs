@@ -58,6 +58,14 @@ struct Known {
     tasks: JoinSet<()>,
 }
 
+impl Known {
+    fn is_replaced(&self, node: NodeId) -> bool {
+        self.addresses
+            .keys()
+            .any(|other| other.broker == node.broker && other.incarnation > node.incarnation)
+    }
+}
+
 /// Reaps finished tasks, and returns the panic message if one of them panicked.
 pub(crate) fn panic_among(tasks: &mut JoinSet<()>) -> Option<String> {
     let mut ended = std::iter::from_fn(|| tasks.try_join_next());
@@ -114,7 +122,7 @@ impl Peers {
             address: self.address.clone(),
         };
         let peer = Peer::new(hello, node, Arc::clone(&self.sinks));
-        peer.set_address(self.address(&known, node));
+        self.locate(&known, &peer);
         known.peers.insert(node, Arc::clone(&peer));
         known.tasks.spawn(Arc::clone(&peer).run(Arc::clone(&self.connector), self.probing));
         known.tasks.spawn(follow(peer.status(), node, self.liveness.clone()));
@@ -153,8 +161,8 @@ impl Peers {
             let mut known = self.known.locked();
             known.addresses = addresses;
             self.sinks.clock_changes.fetch_add(1, Ordering::Relaxed);
-            for (node, peer) in &known.peers {
-                peer.set_address(self.address(&known, *node));
+            for peer in known.peers.values() {
+                self.locate(&known, peer);
             }
         }
         for node in others {
@@ -163,9 +171,20 @@ impl Peers {
         }
     }
 
-    /// Returns a node's address, or `None` if the node is unknown or was declared permanently lost.
-    fn address(&self, known: &Known, node: NodeId) -> Option<String> {
-        known.addresses.get(&node).filter(|_| !self.fence.is_fenced(node)).cloned()
+    /// Gives a peer its address. It has none if it is unknown or was declared permanently lost.
+    fn locate(&self, known: &Known, peer: &Peer) {
+        let node = peer.node();
+        peer.set_address(
+            known.addresses.get(&node).filter(|_| !self.fence.is_fenced(node)).cloned(),
+        );
+        if known.is_replaced(node) {
+            peer.presume_dead();
+        }
+    }
+
+    /// Whether `node` has lost its disk for good, because its broker has a later incarnation.
+    pub(crate) fn is_replaced(&self, node: NodeId) -> bool {
+        self.known.locked().is_replaced(node)
     }
 
     /// Closes the connections to nodes that were declared permanently lost.

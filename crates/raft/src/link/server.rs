@@ -135,6 +135,9 @@ pub(crate) trait Host: Send + Sync + fmt::Debug + 'static {
 pub trait Introduce: Send + Sync + fmt::Debug + 'static {
     /// Returns this broker's identity to the broker that asks.
     fn introduce(&self, asker: &v1::IntroduceRequest) -> v1::IntroduceResponse;
+
+    /// Notes that a member of a cluster tried to send Raft traffic before this broker joined one.
+    fn notice_caller(&self, _caller: &v1::StreamHello) {}
 }
 
 /// The gRPC service for Raft traffic between brokers.
@@ -258,6 +261,7 @@ impl RaftServer {
         let from = NodeId::from_u64(hello.from);
         self.check_caller(from.broker)?;
         let Some((me, cluster_id, groups)) = &self.node else {
+            self.introduce.notice_caller(hello);
             return Err(Status::unavailable("this broker has not joined a cluster yet"));
         };
         if *self.stopped.borrow() {

@@ -281,7 +281,7 @@ impl Node {
     /// log. Returns `None` if no voter's log is ahead of it.
     ///
     /// # Errors
-    /// A voter that was not declared lost is unreachable, or enough replicas are online to elect a
+    /// A voter that was neither declared lost nor replaced is unreachable, or enough replicas are online to elect a
     /// leader.
     async fn find_best_log(
         &self,
@@ -293,7 +293,9 @@ impl Node {
         let lost = self.lost();
         let mut serving = BTreeSet::new();
         let mut best = None;
-        for voter in others.difference(&lost) {
+        for voter in
+            others.difference(&lost).filter(|voter| !self.shared.peers.is_replaced(**voter))
+        {
             let statuses = self.survey(*voter, &BTreeSet::new(), None, &[group]).await;
             let statuses = statuses.map_err(|err| RepairError::NoHelp(err.to_string()))?;
             let status = statuses.get(&group).ok_or_else(|| {
