@@ -5,7 +5,7 @@ use std::fs;
 use tidelog::local::{Error, LocalCluster, Setup};
 
 use crate::command::BINARY;
-use crate::stage::{Stage, WAIT_MAX, acks_go_on};
+use crate::stage::{Stage, WAIT_MAX, acks_go_on, until};
 
 /// Asserts that broker `id` fails to start and that its log contains all `words`.
 async fn refuses(cluster: &mut LocalCluster, id: u32, words: &[&str]) {
@@ -49,8 +49,13 @@ async fn wiped_directory_is_refused_under_the_old_identity() {
     let data = stage.cluster.broker(3).data_dir().to_owned();
     let aside = stage.dir().join("aside");
     fs::rename(&data, &aside).unwrap();
-    refuses(&mut stage.cluster, 3, &["disk was wiped", "broker 3"]).await;
+    stage.cluster.broker_mut(3).start().unwrap();
+    let has_noticed =
+        async || stage.cluster.broker(3).log_tail().contains("broker 3: its disk was wiped");
+    until("it notices the loss", has_noticed).await;
     acks_go_on(&load, 50).await;
+    stage.cluster.broker_mut(3).kill().unwrap();
+    assert!(!data.join("node.toml").exists() && !data.join("votes.log").exists());
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&aside, &data).unwrap();
     stage.start_all().await;

@@ -108,9 +108,10 @@ async fn who_lost_its_disk_or_has_an_id_that_is_taken_does_not_join() {
     broker.kill().unwrap();
     std::fs::remove_dir_all(broker.data_dir()).unwrap();
     broker.start().unwrap();
-    broker.exited(WAIT_MAX).await.unwrap();
-    let said = stage.cluster.broker(id).log_tail();
-    assert!(said.contains("its disk was wiped or is not mounted"), "{said}");
+    let has_noticed = async || broker.log_tail().contains("its disk was wiped or is not mounted");
+    until("it notices the loss", has_noticed).await;
+    broker.kill().unwrap();
+    assert!(!broker.data_dir().join("node.toml").exists());
 
     let broker = stage.cluster.broker(id);
     let config = std::fs::read_to_string(broker.config()).unwrap();

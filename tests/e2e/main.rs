@@ -66,6 +66,7 @@ mod queues;
 mod rates;
 mod rebalances;
 mod recovers;
+mod replacements;
 mod resizes;
 mod rolling;
 mod rot;

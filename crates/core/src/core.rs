@@ -18,6 +18,7 @@ use crate::bootstrap::handshake::Handshake;
 use crate::cluster::Cluster;
 use crate::cluster::Phase;
 use crate::config::{AuthorizationMode, Config, KafkaConfig, Settings};
+use crate::controller::replacement::Replacements;
 use crate::counters::Counters;
 use crate::environment::Environment;
 use crate::gate::Gates;
@@ -48,6 +49,8 @@ pub struct Core {
     pub(crate) node: OnceLock<Node>,
     pub(crate) counters: Counters,
     kafka_counters: KafkaCounters,
+    /// The controller's replacements of brokers that have lost their disks.
+    pub(crate) replacements: Replacements,
     /// The sessions of consumer group members.
     pub(crate) sessions: Sessions,
     /// The measured lag of consumer groups.
@@ -114,6 +117,7 @@ impl Core {
             node: OnceLock::new(),
             counters: Counters::default(),
             kafka_counters: KafkaCounters::default(),
+            replacements: Replacements::default(),
             sessions: Sessions::default(),
             lags: Lags::default(),
             completions: Completions::default(),
@@ -142,6 +146,9 @@ impl Core {
         match &*self.phase.borrow() {
             Phase::Running(cluster) => Ok(Arc::clone(cluster)),
             Phase::Waiting(_) if self.identity.is_some() => Err(self.unavailable("starting")),
+            Phase::Waiting(reason) if self.handshake.wiped_from().is_some() => {
+                Err(self.unavailable(&format!("waiting for {reason}")))
+            }
             Phase::Waiting(reason) => Err(Error::new(
                 ErrorCode::ClusterNotFormed,
                 format!("broker {} is waiting for {reason}", self.config.broker().0),
@@ -170,12 +177,14 @@ impl Core {
 
     /// Whether the broker belongs to a cluster but has not loaded that cluster's metadata yet.
     pub fn is_restarting(&self) -> bool {
-        self.identity.is_some()
-            && self.running().is_none_or(|cluster| cluster.machine().cluster().is_none())
+        let running = self.running();
+        running.as_ref().is_some_and(|cluster| cluster.precedes_own_admission())
+            || self.identity.is_some()
+                && running.is_none_or(|cluster| cluster.machine().cluster().is_none())
     }
 
     /// A `BROKER_NOT_AVAILABLE` error, which makes the client try another broker. `state` is the
-    /// reason to show in the message: "starting" or "stopping".
+    /// reason to show in the message, such as "starting" or "stopping".
     pub fn unavailable(&self, state: &str) -> Error {
         let message = format!("broker {} is {state}", self.config.broker().0);
         Error::new(ErrorCode::BrokerNotAvailable, message).with_retry_after(limits::RETRY_AFTER)

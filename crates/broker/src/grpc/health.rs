@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures_util::stream::{BoxStream, StreamExt, unfold};
 use tidelog_proto::v1::{
-    admin_service_server, group_service_server, log_service_server, metadata_service_server,
-    queue_service_server, topic_admin_service_server, transaction_service_server,
+    admin_service_server, broker_admin_service_server, group_service_server, log_service_server,
+    metadata_service_server, queue_service_server, topic_admin_service_server,
+    transaction_service_server,
 };
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -20,12 +21,13 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use tidelog_core::Core;
 
 /// The service names that a client can ask about. The empty name stands for the whole broker.
-const SERVICES: [&str; 8] = [
+const SERVICES: [&str; 9] = [
     "",
     log_service_server::SERVICE_NAME,
     metadata_service_server::SERVICE_NAME,
     group_service_server::SERVICE_NAME,
     admin_service_server::SERVICE_NAME,
+    broker_admin_service_server::SERVICE_NAME,
     topic_admin_service_server::SERVICE_NAME,
     transaction_service_server::SERVICE_NAME,
     queue_service_server::SERVICE_NAME,

@@ -23,6 +23,7 @@ use futures_util::stream::StreamExt;
 use tidelog_core::{Core, Endpoint, limits};
 use tidelog_proto::framing::{FETCH, Incoming, PRODUCE};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
+use tidelog_proto::v1::broker_admin_service_server::BrokerAdminServiceServer;
 use tidelog_proto::v1::cause_service_server::CauseServiceServer;
 use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::key_service_server::KeyServiceServer;
@@ -67,6 +68,7 @@ pub(crate) fn serve_clients(
 ) -> impl Future<Output = ()> + use<> {
     let inner = forwardable()
         .add_service(limited!(MetadataServiceServer::new(Services)))
+        .add_service(limited!(BrokerAdminServiceServer::new(Services)))
         .add_service(limited!(TopicAdminServiceServer::new(Services)))
         .add_service(limited!(SecurityServiceServer::new(Services)))
         .add_service(limited!(QueueServiceServer::new(Services)))

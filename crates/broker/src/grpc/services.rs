@@ -6,6 +6,7 @@ use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use tidelog_core::{Error, Session, invalid, limits};
 use tidelog_proto::v1;
 use tidelog_proto::v1::admin_service_server::AdminService;
+use tidelog_proto::v1::broker_admin_service_server::BrokerAdminService;
 use tidelog_proto::v1::cause_service_server::CauseService;
 use tidelog_proto::v1::group_service_server::GroupService;
 use tidelog_proto::v1::key_service_server::KeyService;
@@ -73,6 +74,12 @@ service! {
         set_replication_factor(SetReplicationFactorRequest) -> SetReplicationFactorResponse;
         describe_topic_defaults(DescribeTopicDefaultsRequest) -> DescribeTopicDefaultsResponse;
         alter_topic_defaults(AlterTopicDefaultsRequest) -> AlterTopicDefaultsResponse;
+    }
+}
+
+service! {
+    BrokerAdminService {
+        replace_broker(ReplaceBrokerRequest) -> ReplaceBrokerResponse;
     }
 }
 

@@ -138,6 +138,18 @@ async fn a_broker_that_waits_for_its_id_answers_over_http() {
     cluster.stop_all().await;
 }
 
+/// Waits until broker `id` reports that it is not ready because its disk was wiped.
+async fn waits_for_its_disk(cluster: &mut Cluster, id: u32) {
+    let broker = cluster.seat(id).broker.as_ref().unwrap();
+    let expected = format!("knows broker {id}: its disk was wiped");
+    until(|| match broker.not_ready().expect("it must not become ready") {
+        reason if reason.contains(&expected) => Ok(()),
+        reason => Err(reason),
+    })
+    .await;
+    assert!(!cluster.data(id).join("node.toml").exists());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_disk_is_refused_with_the_reason() {
     let mut cluster = Cluster::start(3).await;
@@ -145,10 +157,7 @@ async fn a_wiped_disk_is_refused_with_the_reason() {
     let data = cluster.data(2);
     std::fs::remove_dir_all(&data).unwrap();
     cluster.start_broker(2).await;
-    let broker = cluster.seat(2).broker.take().unwrap();
-    let end = timeout(WAIT_MAX, broker.wait()).await.expect("it gives up");
-    let reason = end.unwrap_err().to_string();
-    assert!(reason.contains("knows broker 2: its disk was wiped"), "{reason}");
+    waits_for_its_disk(&mut cluster, 2).await;
     cluster.stop_all().await;
 }
 
@@ -179,10 +188,7 @@ async fn a_wiped_disk_is_refused_when_all_start_together() {
     for id in [1, 2, 3] {
         cluster.start_broker(id).await;
     }
-    let broker = cluster.seat(1).broker.take().unwrap();
-    let end = timeout(WAIT_MAX, broker.wait()).await.expect("it gives up");
-    let reason = end.unwrap_err().to_string();
-    assert!(reason.contains("knows broker 1: its disk was wiped"), "{reason}");
+    waits_for_its_disk(&mut cluster, 1).await;
     cluster.stop_all().await;
 }
 

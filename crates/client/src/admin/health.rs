@@ -6,7 +6,7 @@ use tidelog_proto::v1;
 use tidelog_types::{BrokerId, TopicPartition};
 
 use super::decode::brokers;
-use super::{Admin, admin};
+use super::{Admin, BrokerReplacement, admin};
 use crate::Error;
 use crate::cluster::ANY_BROKER;
 
@@ -63,6 +63,8 @@ pub struct Health {
     /// One line for each rack whose loss would stop a Raft group, and for brokers that lack a rack or
     /// a network that others have. They don't affect the status.
     pub placement_warnings: Vec<String>,
+    /// The brokers that have lost their disk and are not fully replaced yet.
+    pub replacements: Vec<BrokerReplacement>,
     /// The first 1,000 partitions with a replica that is down or lagging far behind.
     pub under_replicated: Vec<TopicPartition>,
     /// The number of under-replicated partitions.
@@ -155,6 +157,7 @@ impl Health {
             awaited_brokers: health.awaited_brokers.into_iter().map(AwaitedBroker::from).collect(),
             queue_warnings: health.queue_warnings,
             placement_warnings: health.placement_warnings,
+            replacements: health.replacements.into_iter().map(BrokerReplacement::from).collect(),
             under_replicated: partitions(&health.under_replicated)?,
             under_replicated_count: health.under_replicated_count,
             summary: health.summary,

@@ -29,6 +29,7 @@ fn admin_calls_are_send(admin: &Admin, topic: &TopicName) {
         admin.drain_broker(any()),
         admin.cancel_drain(any()),
         admin.remove_broker(any()),
+        admin.replace_broker(any()),
         admin.rebalance(),
         admin.move_partitions(any::<Vec<PartitionMove>>()),
         admin.transfer_leaders(any::<Vec<(TopicPartition, Option<BrokerId>)>>()),

@@ -238,7 +238,8 @@ impl AdminView {
 
     fn describe(&self, group: RaftGroupId, partition: &Partition) -> PartitionInfo {
         let replicas = partition.replicas.clone();
-        let mut voters: Vec<_> = partition.voters.iter().map(|node| node.broker).collect();
+        let current = partition.voters.iter().filter(|node| !self.machine.has_removed(**node));
+        let mut voters: Vec<_> = current.map(|node| node.broker).collect();
         voters.dedup();
         let preferred = self.machine.target_nodes(partition).first().copied();
         let preferred = preferred.filter(|node| partition.voters.contains(node));

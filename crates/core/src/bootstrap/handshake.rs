@@ -6,9 +6,10 @@
 //!
 //! The restarted broker does report its incarnation from the start. The incarnation is a number
 //! that increases whenever the broker rejoins with an empty data directory. Only a broker with data
-//! has one, so peers that see it wait for the broker to catch up.
+//! has one, so peers that see it wait for the broker to catch up. The same holds for a broker that
+//! the controller has just admitted, whose metadata is still empty.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
+use super::contacts::Responses;
 use super::formation;
 use crate::cluster::Cluster;
 use crate::config::Config;
@@ -42,6 +44,14 @@ const LOCAL_CHECKS_MAX: u32 = 30;
 /// The delay between attempts to catch up with the cluster metadata.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// The maximum number of survivors whose addresses an empty broker remembers. One is enough to keep
+/// it from forming a cluster.
+const SURVIVORS_MAX: usize = 8;
+
+/// How long after its last handshake a broker still counts as running with an empty data directory.
+/// It allows for one round of handshakes and requests in which each times out.
+const EMPTY_FOR: Duration = Duration::from_secs(20);
+
 /// The state from which this broker builds its handshake requests and responses.
 #[derive(Debug)]
 pub(crate) struct Handshake {
@@ -51,6 +61,12 @@ pub(crate) struct Handshake {
     phase: RwLock<Phase>,
     /// The feature levels of the initial brokers that have responded so far.
     heard: RwLock<BTreeMap<BrokerId, FeatureLevels>>,
+    initial_ids: BTreeSet<BrokerId>,
+    /// The addresses of the brokers outside `initial_brokers` that sent Raft traffic to this broker
+    /// while it was empty. They belong to a cluster that has a broker with this id and address.
+    survivors: RwLock<BTreeMap<BrokerId, String>>,
+    /// When each registered broker last sent a handshake with an empty data directory.
+    empty_callers: RwLock<BTreeMap<BrokerId, Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -60,6 +76,8 @@ struct Phase {
     named: bool,
     /// Whether the broker has caught up with the metadata since it started.
     caught_up: bool,
+    /// The cluster that knew this broker although its data directory was empty.
+    wiped_from: Option<String>,
     machine: Option<watch::Receiver<Arc<Machine>>>,
 }
 
@@ -76,13 +94,38 @@ impl Handshake {
             levels,
             phase: RwLock::new(phase),
             heard: RwLock::default(),
+            initial_ids: config.initial_brokers.iter().map(|one| one.id).collect(),
+            survivors: RwLock::default(),
+            empty_callers: RwLock::default(),
         }
     }
 
-    /// Records that the broker has just joined a cluster.
-    pub(crate) fn join(&self, identity: &Identity) {
+    /// Records that the broker has just joined a cluster. Only a founder reports the cluster id at
+    /// once, because the other initial brokers may need it before there is a quorum.
+    pub(crate) fn join(&self, identity: &Identity, is_founder: bool) {
         let mut phase = self.phase.write_locked();
-        (phase.identity, phase.named) = (Some(identity.clone()), true);
+        (phase.identity, phase.named) = (Some(identity.clone()), is_founder);
+    }
+
+    /// Records that `cluster` knows this broker. From then on the broker never forms a cluster or
+    /// takes its first incarnation, even if the peer that said so goes down.
+    pub(crate) fn mark_wiped(&self, cluster: String) {
+        self.phase.write_locked().wiped_from = Some(cluster);
+    }
+
+    /// The cluster that knew this broker when it started with an empty data directory.
+    pub(crate) fn wiped_from(&self) -> Option<String> {
+        self.phase.read_locked().wiped_from.clone()
+    }
+
+    /// The addresses of the later brokers that have called this broker while it was empty.
+    pub(crate) fn survivors(&self) -> Vec<String> {
+        self.survivors.read_locked().values().cloned().collect()
+    }
+
+    /// Whether the registered `broker` has recently called with an empty data directory.
+    pub(crate) fn has_called_empty(&self, broker: BrokerId) -> bool {
+        self.empty_callers.read_locked().get(&broker).is_some_and(|at| at.elapsed() < EMPTY_FOR)
     }
 
     /// Records that the broker has caught up with the metadata.
@@ -198,7 +241,7 @@ pub(crate) async fn catch_up(
             }
             Err(err) => {
                 debug!(%err, "this broker failed to catch up with the cluster metadata");
-                formation::check_not_removed(&formation::others(&config, &env, &handshake).await)
+                formation::check_not_removed(&Responses::collect(&config, &env, &handshake).await)
                     .map_err(|err| err.to_string())?;
                 sleep(RETRY_DELAY).await;
             }
@@ -229,6 +272,12 @@ impl Introduce for Handshake {
             );
         }
         let me = self.introduction();
+        let caller = BrokerId(request.broker_id);
+        if request.incarnation > 0 {
+            self.empty_callers.write_locked().remove(&caller);
+        } else if me.known_brokers.contains(&caller) {
+            self.empty_callers.write_locked().insert(caller, Instant::now());
+        }
         v1::IntroduceResponse {
             broker_id: me.broker.0,
             incarnation: me.incarnation.map_or(0, |incarnation| incarnation.0),
@@ -239,6 +288,18 @@ impl Introduce for Handshake {
             feature_level_min: me.levels.min.0,
             feature_level_max: me.levels.max.0,
             feature_level: me.feature_level.map_or(0, |level| level.0),
+        }
+    }
+
+    fn notice_caller(&self, caller: &v1::StreamHello) {
+        let (from, to) = (NodeId::from_u64(caller.from).broker, NodeId::from_u64(caller.to).broker);
+        let is_empty = self.phase.read_locked().identity.is_none();
+        // The initial brokers are asked anyway.
+        let is_survivor = is_empty && to == self.broker && !self.initial_ids.contains(&from);
+        let mut survivors = self.survivors.write_locked();
+        let has_room = survivors.len() < SURVIVORS_MAX || survivors.contains_key(&from);
+        if is_survivor && has_room && !caller.address.is_empty() {
+            survivors.insert(from, caller.address.clone());
         }
     }
 }

@@ -1,7 +1,8 @@
-//! How a broker joins an existing cluster through the brokers listed in `seeds`.
+//! How a broker joins an existing cluster through its seeds: the brokers in `seeds`, and those in
+//! `initial_brokers` if that list does not name it.
 //!
 //! 1. The broker asks the seeds for their cluster id. If the cluster already knows this broker, its
-//!    disk was wiped. It stops, because it has forgotten its votes.
+//!    disk was wiped: see `replacement`.
 //! 2. The broker requests an incarnation (a number that tells it from earlier brokers with the same
 //!    id), and an id if it has none. It persists its identity before it participates in any Raft
 //!    group.
@@ -15,14 +16,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use tidelog_raft::PeerIdentity;
 use tidelog_state::metadata::{Command, Outcome, decode_reply};
-use tidelog_types::{BrokerId, ErrorCode, Incarnation, NodeId};
+use tidelog_types::{BrokerId, ErrorCode, NodeId};
 use tokio::time::sleep;
 use tracing::{debug, info};
 
-use super::formation::{self, Decision};
+use super::contacts::{self, Response, Responses};
+use super::decision::{Decision, wiped_from};
 use super::handshake::Handshake;
 use super::registry::Advertised;
 use crate::cluster::Cluster;
@@ -46,23 +46,18 @@ pub(super) async fn join(
     config: &Config,
     env: &Environment,
     handshake: &Handshake,
+    responses: &Responses,
     token: u128,
 ) -> Decision {
-    let answers = ask(config, env, handshake).await;
-    let said = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    if let Err(err) = formation::check_feature_level(config, handshake, said) {
-        return Decision::Refuse(err.to_string());
-    }
-    let cluster_id = match decide(config, &answers) {
-        Ok(Some(cluster_id)) => cluster_id,
-        Ok(None) => return Decision::Wait(format!("one of its seeds, {}", seeds(config))),
-        Err(reason) => return Decision::Refuse(reason),
+    let cluster_id = match decide(config, &responses.others) {
+        Decision::Join(cluster_id) => cluster_id,
+        other => return other,
     };
     let command = match config.broker_id.map(BrokerId) {
         Some(broker) => Command::RenewBroker { broker, token },
         None => Command::JoinBroker { token },
     };
-    let node = match send_command(config, env, &command).await {
+    let node = match send_command(config, env, handshake, &command).await {
         Ok(Outcome::Incarnation { incarnation }) => NodeId { broker: config.broker(), incarnation },
         Ok(Outcome::Joined { node }) => node,
         Ok(other) => {
@@ -86,13 +81,14 @@ pub(crate) async fn announce(
     config: Config,
     env: Environment,
     advertised: Advertised,
+    handshake: Arc<Handshake>,
 ) -> Result<(), String> {
     let broker = advertised.spec(&config, cluster.me.incarnation);
     let command = Command::RegisterBroker { broker };
     // Stop once this broker appears in its own copy of the metadata. From then on, the `registry`
     // module keeps its registration up to date.
     while cluster.machine().broker(config.broker()).is_none() {
-        match send_command(&config, &env, &command).await {
+        match send_command(&config, &env, &handshake, &command).await {
             Ok(_) => debug!("registered this broker through a seed broker"),
             Err(CommandFailure::Retriable(err)) => {
                 debug!(err, "failed to register this broker through a seed broker, retrying")
@@ -106,67 +102,47 @@ pub(crate) async fn announce(
     Ok(())
 }
 
-/// The node ids and addresses of the seeds that respond.
-pub(crate) async fn known(
-    config: &Config,
-    env: &Environment,
-    handshake: &Handshake,
-) -> BTreeMap<NodeId, String> {
-    let answers = ask(config, env, handshake).await;
-    let node = |(address, answer): (String, Result<PeerIdentity, String>)| {
-        let answer = answer.ok()?;
-        let incarnation: Incarnation = answer.incarnation?;
-        Some((NodeId { broker: answer.broker, incarnation }, address))
-    };
-    answers.into_iter().filter_map(node).collect()
-}
-
-fn seeds(config: &Config) -> String {
-    config.seeds.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
-type Responses = Vec<(String, Result<PeerIdentity, String>)>;
-
-pub(crate) async fn ask(config: &Config, env: &Environment, handshake: &Handshake) -> Responses {
-    let me = &handshake.question();
-    let requests = config.seeds.iter().map(|seed| async move {
-        let address = seed.to_string();
-        let answer = tidelog_raft::handshake(&*env.node.connector, &address, me).await;
-        (address, answer.map_err(|err| err.to_string()))
-    });
-    join_all(requests).await
-}
-
-/// Returns the seeds' cluster id, or `None` until a seed reports both the id and the cluster's
-/// feature level. This broker must check that it supports the level before it joins.
-fn decide(config: &Config, answers: &Responses) -> Result<Option<String>, String> {
+/// Returns [`Decision::Join`] once a seed reports both its cluster's id and the feature level. This
+/// broker must check that it supports the level before it joins.
+fn decide(config: &Config, answers: &[(String, Response)]) -> Decision {
     let me: BrokerId = config.broker();
     let answered = || answers.iter().filter_map(|(at, answer)| Some((at, answer.as_ref().ok()?)));
-    if let Some((address, _)) = answered().find(|(_, answer)| answer.broker == me) {
-        return Err(format!(
+    // A seed's name may also resolve to this broker, which has no incarnation yet.
+    let twin = answered().find(|(_, answer)| answer.broker == me && answer.incarnation.is_some());
+    if let Some((address, _)) = twin {
+        return Decision::Refuse(format!(
             "broker {me} is already running at {address}: choose another broker_id"
         ));
     }
     let mut clusters = BTreeMap::new();
     for (address, answer) in answered() {
-        let Some(cluster) = &answer.cluster_id else { continue };
-        if answer.known_brokers.contains(&me) {
-            return Err(format!(
-                "data directory {} is empty, but cluster {cluster} knows broker {me}: its disk was \
-                 wiped or is not mounted. Restore the disk, or give this broker another id",
-                config.data_dir.display()
-            ));
+        if let Some(cluster) = &answer.cluster_id {
+            clusters.entry(cluster.clone()).or_insert(address);
         }
-        clusters.entry(cluster.clone()).or_insert(address);
     }
     if clusters.len() > 1 {
         let each = clusters.iter().map(|(cluster, seed)| format!("{seed} to {cluster}"));
-        let each: Vec<_> = each.collect();
-        return Err(format!("the seeds belong to different clusters: {}", each.join(", ")));
+        let each = each.collect::<Vec<_>>().join(", ");
+        return Decision::Refuse(format!("the seeds belong to different clusters: {each}"));
+    }
+    if let Some(cluster) = wiped_from(config, answered().map(|(_, answer)| answer)) {
+        return Decision::Wiped(cluster);
     }
     let mut named = answered().filter(|(_, answer)| answer.cluster_id.is_some());
     let is_known = named.any(|(_, answer)| answer.feature_level.is_some());
-    Ok(clusters.into_keys().next().filter(|_| is_known))
+    let cluster = clusters.into_keys().next().filter(|_| is_known);
+    cluster.map_or_else(|| Decision::Wait(awaited_seeds(config, answers)), Decision::Join)
+}
+
+fn awaited_seeds(config: &Config, answers: &[(String, Response)]) -> String {
+    let seeds = answers.iter().map(|(address, _)| address.as_str()).collect::<Vec<_>>().join(", ");
+    match config.initial_brokers.is_empty() {
+        true => format!("one of its seeds, {seeds}"),
+        false => format!(
+            "a cluster to join at {seeds}, because initial_brokers does not list broker {}",
+            config.broker()
+        ),
+    }
 }
 
 /// Why a command failed.
@@ -181,13 +157,14 @@ enum CommandFailure {
 async fn send_command(
     config: &Config,
     env: &Environment,
+    handshake: &Handshake,
     command: &Command,
 ) -> Result<Outcome, CommandFailure> {
     let peers = Peers::new(Arc::clone(&env.node.connector));
     let mut problem = "no seeds are configured".to_owned();
-    for seed in &config.seeds {
+    for seed in contacts::addresses(config, env, handshake).await {
         let request = CommandRequest { command: command.encode().into(), forward: true };
-        let response = match peers.call(&seed.to_string(), None, &request, COMMAND_TIMEOUT).await {
+        let response = match peers.call(&seed, None, &request, COMMAND_TIMEOUT).await {
             Ok(response) => response,
             Err(ForwardError::Rejected(error))
                 if error.error_code() == Ok(ErrorCode::ClusterAuthorizationFailed) =>
@@ -213,7 +190,8 @@ async fn send_command(
 
 #[cfg(test)]
 mod tests {
-    use tidelog_types::FeatureLevels;
+    use tidelog_raft::PeerIdentity;
+    use tidelog_types::{FeatureLevels, Incarnation};
 
     use super::*;
 
@@ -244,35 +222,52 @@ mod tests {
         Ok(PeerIdentity { feature_level: None, ..member(id, Some("c"), &[1, 2, 3])? })
     }
 
-    fn decided(answers: [Result<PeerIdentity, String>; 2]) -> Result<Option<String>, String> {
+    fn decided(answers: [Response; 2]) -> Decision {
         let addresses = ["h1:7171", "h2:7171"].map(str::to_owned);
-        decide(&config(), &addresses.into_iter().zip(answers).collect())
+        decide(&config(), &Vec::from_iter(addresses.into_iter().zip(answers)))
+    }
+
+    fn waits() -> Decision {
+        Decision::Wait("one of its seeds, h1:7171, h2:7171".to_owned())
+    }
+
+    fn joins() -> Decision {
+        Decision::Join("c".to_owned())
     }
 
     #[test]
     fn one_seed_that_names_its_cluster_is_enough() {
         let down = || Err("refused".to_owned());
-        assert_eq!(decided([down(), down()]), Ok(None));
-        assert_eq!(decided([down(), member(2, None, &[])]), Ok(None));
-        let joined = decided([down(), member(2, Some("c"), &[1, 2, 3])]);
-        assert_eq!(joined, Ok(Some("c".to_owned())));
+        assert_eq!(decided([down(), down()]), waits());
+        assert_eq!(decided([down(), member(2, None, &[])]), waits());
+        assert_eq!(decided([down(), member(2, Some("c"), &[1, 2, 3])]), joins());
     }
 
     #[test]
     fn a_cluster_is_joined_only_at_a_level_that_is_known() {
-        assert_eq!(decided([not_caught_up(1), not_caught_up(2)]), Ok(None));
-        let joined = decided([not_caught_up(1), member(2, Some("c"), &[1, 2, 3])]);
-        assert_eq!(joined, Ok(Some("c".to_owned())));
+        assert_eq!(decided([not_caught_up(1), not_caught_up(2)]), waits());
+        assert_eq!(decided([not_caught_up(1), member(2, Some("c"), &[1, 2, 3])]), joins());
     }
 
     #[test]
-    fn rejects_wiped_disks_duplicate_ids_and_mixed_clusters() {
-        let check = |answers, expected: &str| {
-            let reason = decided(answers).unwrap_err();
-            assert!(reason.contains(expected), "{reason}");
+    fn a_seed_that_resolves_to_this_broker_is_ignored() {
+        let me = member(4, None, &[]).map(|me| PeerIdentity { incarnation: None, ..me });
+        assert_eq!(decided([me, member(2, Some("c"), &[1, 2, 3])]), joins());
+    }
+
+    #[test]
+    fn a_known_id_means_that_the_disk_was_wiped() {
+        let answers = [member(1, Some("c"), &[1, 2, 3]), member(2, Some("c"), &[1, 2, 3, 4])];
+        assert_eq!(decided(answers), Decision::Wiped("c".to_owned()));
+    }
+
+    #[test]
+    fn rejects_duplicate_ids_and_mixed_clusters() {
+        let check = |answers, expected: &str| match decided(answers) {
+            Decision::Refuse(reason) => assert!(reason.contains(expected), "{reason}"),
+            other => panic!("{other:?}"),
         };
         let there = || member(1, Some("c"), &[1, 2, 3]);
-        check([there(), member(2, Some("c"), &[1, 2, 3, 4])], "disk was wiped");
         check([there(), member(4, Some("c"), &[1, 2, 3])], "is already running at h2:7171");
         check([there(), member(2, Some("e"), &[2])], "h1:7171 to c, h2:7171 to e");
     }

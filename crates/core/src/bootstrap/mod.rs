@@ -1,13 +1,18 @@
-//! How a broker starts. It reads its [`Identity`] from the data directory. Without one, it either
-//! forms a new cluster with the other initial brokers (`formation`) or joins an existing one
-//! through a seed (`join`). Brokers exchange identities in a `handshake` before any Raft message,
-//! so a broker with a wiped disk never votes under its old identity. Then `run` opens the metadata
-//! Raft group and starts the background tasks, and `registry` publishes the broker's addresses.
+//! How a broker starts. It reads its [`Identity`] from the data directory. Without one, it forms a
+//! new cluster with the other initial brokers (`formation`, `decision`), joins an existing one
+//! (`join`), or takes the place of its own lost disk (`replacement`). Brokers exchange identities
+//! with their `contacts` in a `handshake` before any Raft message, so a broker with a wiped disk
+//! never votes under its old identity. Then `run` opens the metadata Raft group and starts the
+//! background tasks, and `registry` publishes the broker's addresses.
 
-pub(crate) mod formation;
+mod contacts;
+mod decision;
+mod formation;
 pub(crate) mod handshake;
 mod join;
+mod levels;
 mod registry;
+mod replacement;
 mod run;
 
 use std::sync::Arc;
@@ -83,7 +88,7 @@ async fn open_data_dir(config: &Config, env: &Environment) -> Result<DataDir, St
 }
 
 /// Joins the seeds' cluster under an id that the cluster assigns.
-async fn request_id(config: &Config, env: &Environment) -> Result<Identity, FormationError> {
+async fn request_id(config: &Settings, env: &Environment) -> Result<Identity, FormationError> {
     let handshake = Handshake::new(config, env.software.levels, None);
     let Bootstrapped { identity, .. } = bootstrap(config, env, None, &handshake, |_| {}).await?;
     let (disk, data) = (Arc::clone(&env.node.disk), config.data_dir.clone());

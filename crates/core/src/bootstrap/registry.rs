@@ -11,8 +11,9 @@ use tidelog_types::{BrokerId, ErrorCode, FeatureLevels, Incarnation, TopicId};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use super::formation;
+use super::contacts::Responses;
 use super::handshake::Handshake;
+use super::{formation, levels};
 use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
 use crate::endpoint::ListenerId;
@@ -161,12 +162,12 @@ async fn form(
     if cluster.controller() != Some(cluster.me) {
         return Ok(());
     }
-    if formation::initial_feature_level(config, handshake)?.is_none() {
+    if levels::initial_feature_level(config, handshake)?.is_none() {
         // Some initial brokers have not reported their feature levels yet, so send the handshakes
         // again. This may not help, because those brokers may be down by now.
-        formation::others(config, env, handshake).await;
+        Responses::collect(config, env, handshake).await;
     }
-    let level = match formation::initial_feature_level(config, handshake)? {
+    let level = match levels::initial_feature_level(config, handshake)? {
         Some(level) => level,
         None if begun.elapsed() < FEATURE_LEVELS_TIMEOUT => return Ok(()),
         None => {

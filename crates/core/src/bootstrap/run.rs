@@ -1,6 +1,6 @@
 //! Opens the Raft node and runs the broker's background tasks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::{error, warn};
 
-use super::formation::{self, Bootstrapped, bootstrap};
+use super::formation::{Bootstrapped, bootstrap, is_founder};
 use super::registry::{self, Advertised};
 use super::{handshake, join};
 use crate::cluster::connections::Peers;
@@ -63,12 +63,12 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     let waiting = |reason: &str| {
         core.phase.send_replace(Phase::Waiting(reason.into()));
     };
-    let Bootstrapped { identity, initialize } =
+    let Bootstrapped { identity, initialize, peers } =
         bootstrap(&core.config, &core.env, core.identity.clone(), &handshake, waiting).await?;
     let internal = advertised.iter().find(|(name, _)| *name == Endpoint::Internal);
     let internal = internal.map(|(_, address)| address.to_string());
     let node = NodeConfig { address: internal, ..node_config(&core.config, &identity) };
-    let cluster = match open_cluster(&core, &identity, node, initialize).await {
+    let cluster = match open_cluster(&core, &identity, node, initialize, peers).await {
         Ok(cluster) => cluster,
         Err(err) => {
             // Stop the Raft node, or it would keep voting and could become the metadata leader.
@@ -85,9 +85,15 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
         networks.filter_map(|it| Some((it.id.clone(), it.advertised.clone().or(it.bind.clone())?)));
     let listeners = advertised.into_iter().map(|(name, address)| (name.into(), address));
     let advertised = Advertised { listeners: listeners.chain(networks).collect(), software };
-    if !core.config.seeds.is_empty() {
+    if !is_founder(&core.config, &identity) {
         let (config, env) = (core.config().clone(), core.env.clone());
-        let announced = join::announce(Arc::clone(&cluster), config, env, advertised.clone());
+        let announced = join::announce(
+            Arc::clone(&cluster),
+            config,
+            env,
+            advertised.clone(),
+            Arc::clone(&handshake),
+        );
         tasks.spawn(announced.boxed());
     }
     let (config, env) = (core.config().clone(), core.env.clone());
@@ -160,6 +166,7 @@ async fn open_cluster(
     identity: &Identity,
     node: NodeConfig,
     initialize: Option<BTreeSet<NodeId>>,
+    first: BTreeMap<NodeId, String>,
 ) -> Result<Arc<Cluster>, RunError> {
     let failed = |err: &dyn std::error::Error| RunError::Node(with_sources(err));
     let (config, env, handshake) = (&core.config, &core.env, &core.handshake);
@@ -171,12 +178,6 @@ async fn open_cluster(
         _ => failed(&err),
     })?;
     core.node.set(node.clone()).expect("a broker runs once");
-    let first = if config.seeds.is_empty() {
-        let initial = config.initial_brokers.iter().map(|one| one.address.to_string());
-        formation::initial_nodes(config).into_iter().zip(initial).collect()
-    } else {
-        join::known(config, env, handshake).await
-    };
     let initial_nodes: Vec<NodeId> = first.keys().copied().collect();
     node.set_addresses(first);
     core.raft.send_replace(node.service(Arc::clone(handshake) as _));
@@ -186,11 +187,11 @@ async fn open_cluster(
         .map_err(RunError::Refused)?;
     handshake.follow(metadata.view());
     core.tls.revocations.follow(metadata.view());
-    if config.seeds.is_empty() && metadata.raft_status().last.is_none() {
+    if is_founder(config, identity) && metadata.raft_status().last.is_none() {
         // The metadata log is empty, so the cluster may not have formed yet. Report the cluster id
         // in handshakes without catching up first, like a broker that has just joined. The other
         // brokers may need the id before they can join and form a quorum.
-        handshake.join(identity);
+        handshake.join(identity, true);
     }
     let dir = config.data_dir.join(VIEW_DIR);
     let view = View::open(env.clone(), dir, metadata.view()).await.map_err(|err| failed(&err))?;

@@ -138,6 +138,8 @@ calls! {
     drain_broker(DrainBrokerRequest) -> DrainBrokerResponse = Self::handle_drain_broker, Admin;
     /// Removes a drained broker.
     remove_broker(RemoveBrokerRequest) -> RemoveBrokerResponse = Self::handle_remove_broker, Admin;
+    /// Admits a broker that has lost its disk.
+    replace_broker(ReplaceBrokerRequest) -> ReplaceBrokerResponse = Self::handle_replace_broker, Admin;
     /// Raises the cluster's feature level.
     finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse
         = Self::handle_finalize_upgrade, Admin;

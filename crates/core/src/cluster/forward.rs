@@ -80,6 +80,8 @@ rpcs! {
     TrimPartitionsRequest -> TrimPartitionsResponse, "AdminService/TrimPartitions";
     CanStopRequest -> CanStopResponse, "AdminService/CanStop", |_| true;
     CommandRequest -> CommandResponse, "ControllerService/Command";
+    RequestReplacementRequest -> RequestReplacementResponse, "ReplacementPeerService/RequestReplacement";
+    ApproveReplacementRequest -> ApproveReplacementResponse, "ReplacementPeerService/ApproveReplacement";
     AwaitMetadataRequest -> AwaitMetadataResponse, "PropagationService/AwaitMetadata";
 }
 

@@ -29,7 +29,7 @@ use std::time::Duration;
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{Leadership, Metadata, Node, PeerStatus};
 use tidelog_state::metadata::{Broker, Machine, Software};
-use tidelog_types::{BrokerId, ErrorCode, NodeId, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, Incarnation, NodeId, PartitionId, RaftGroupId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
@@ -162,6 +162,13 @@ impl Cluster {
         self.has_caught_up.load(Ordering::Acquire)
     }
 
+    /// Whether the local metadata still lists an earlier incarnation of this broker. A replaced
+    /// broker replays the metadata from the start, and must not describe that old state to clients.
+    pub(crate) fn precedes_own_admission(&self) -> bool {
+        let known = self.machine.borrow().broker(self.me.broker).map(Broker::node);
+        self.me.incarnation > Incarnation(1) && known != Some(self.me)
+    }
+
     /// The leader of the metadata Raft group.
     pub(crate) fn controller(&self) -> Option<NodeId> {
         self.metadata.leadership().borrow().leader
@@ -263,7 +270,9 @@ impl Cluster {
         let machine = self.machine.borrow();
         let reported = machine.partition(group).and_then(|partition| partition.leader);
         let reported = reported.map(|leader| (leader.node, leader.term));
-        here.into_iter().chain(reported).max_by_key(|(_, term)| *term)
+        let latest = here.into_iter().chain(reported).max_by_key(|(_, term)| *term);
+        // Callers go by the broker id, and would take a replaced leader for its successor.
+        latest.filter(|(node, _)| !machine.has_removed(*node))
     }
 
     /// The partition's leader and its epoch. The address is left empty, because it depends on the

@@ -16,7 +16,7 @@ pub(super) fn check(config: &Settings) -> Result<(), ConfigError> {
         .map_or(Ok(()), |problem| Err(ConfigError { place: "configuration".to_owned(), problem }))
 }
 
-/// Exactly one of `initial_brokers` and `seeds` must be set.
+/// At least one of `initial_brokers` and `seeds` must be set.
 fn members(config: &Config) -> Option<String> {
     match (config.initial_brokers.is_empty(), config.seeds.is_empty()) {
         (true, true) => Some(
@@ -24,12 +24,7 @@ fn members(config: &Config) -> Option<String> {
              cluster, or seeds to join an existing one"
                 .to_owned(),
         ),
-        (false, false) => Some(
-            "initial_brokers and seeds are both set: keep initial_brokers to form a new cluster, \
-             or seeds to join an existing one"
-                .to_owned(),
-        ),
-        (false, true) => initial_brokers(config),
+        (false, _) => initial_brokers(config).or_else(|| seeds(config)),
         (true, false) => seeds(config),
     }
 }
@@ -41,11 +36,11 @@ fn seeds(config: &Config) -> Option<String> {
 
 fn initial_brokers(config: &Config) -> Option<String> {
     let brokers = &config.initial_brokers;
-    let Some(id) = config.broker_id else {
+    if config.broker_id.is_none() {
         return Some(
             "broker_id is missing: set it to this broker's id in initial_brokers".to_owned(),
         );
-    };
+    }
     if ![1, 3, 5].contains(&brokers.len()) {
         return Some(format!(
             "initial_brokers lists {} brokers, but must list 1, 3 or 5 to form the metadata quorum",
@@ -62,11 +57,6 @@ fn initial_brokers(config: &Config) -> Option<String> {
     }
     if brokers.iter().any(|broker| broker.id.0 == 0 || broker.address.port == 0) {
         return Some("ids and ports in initial_brokers must be greater than 0".to_owned());
-    }
-    if !brokers.iter().any(|broker| broker.id.0 == id) {
-        return Some(format!(
-            "initial_brokers does not list this broker (broker_id = {id}): add {id}@host:port"
-        ));
     }
     None
 }
@@ -93,7 +83,7 @@ fn listeners(config: &Settings) -> Option<String> {
         }
         let is_advertised = match id.endpoint {
             // Otherwise `initial_brokers` has the address.
-            Endpoint::Internal => !config.seeds.is_empty(),
+            Endpoint::Internal => !config.is_initial_broker(),
             Endpoint::Client | Endpoint::Http | Endpoint::Kafka => true,
             Endpoint::Amqp | Endpoint::Sqs | Endpoint::Console | Endpoint::Registry => false,
         };
@@ -182,11 +172,17 @@ mod tests {
         check(|c| c.initial_brokers.truncate(2), "lists 2 brokers");
         check(|c| c.initial_brokers[1].id = BrokerId(1), "broker 1 twice");
         check(|c| c.initial_brokers[2].address.port = 1, "address h:1 twice");
-        check(|c| c.broker_id = Some(7), "add 7@host:port");
+        check(
+            |c| (c.broker_id, c.listener.internal.bind.host) = (Some(7), "0.0.0.0".to_owned()),
+            "listener.internal.advertised is missing",
+        );
         check(|c| c.broker_id = None, "set it to this broker's id in initial_brokers");
         check(|c| c.initial_brokers.clear(), "are both missing");
-        let seed = HostPort { host: "h".to_owned(), port: 7171 };
-        check(|c| c.seeds.push(seed.clone()), "are both set");
+        let seed = HostPort { host: "h".to_owned(), port: 0 };
+        check(
+            |c| c.seeds.push(seed.clone()),
+            "seeds must not contain a wildcard address or port 0",
+        );
         let joins = |seeds: &[&str]| {
             let seeds = seeds.iter().map(|seed| seed.parse().unwrap()).collect();
             move |c: &mut Config| (c.initial_brokers, c.seeds) = (Vec::new(), seeds)

@@ -152,9 +152,9 @@ keys! {
     "rack": Option<String> = rack;
     "The broker's rack or availability zone. A partition's replicas are spread across [racks](racks.md). If this is unset or wrong, one rack may hold all replicas."
     "initial_brokers": Vec<InitialBroker> = initial_brokers;
-    "The ids and internal addresses of the 1, 3 or 5 brokers that form a new cluster. The list must be the same on all of them, and a broker with a different list is rejected. Set either this or `seeds`."
+    "The ids and internal addresses of the 1, 3 or 5 brokers that form a new cluster. The list must be the same on all of them, and a broker with a different list is rejected. It never changes: a broker whose id is not listed joins through these brokers. Set this, `seeds` or both."
     "seeds": Vec<HostPort> = seeds;
-    "Internal addresses of brokers in an existing cluster that this broker joins. The broker waits until at least one of them responds."
+    "Internal addresses of brokers in an existing cluster that this broker joins. The broker waits until at least one of them responds. A name may resolve to several brokers. Beside `initial_brokers`, a new cluster forms only once every seed has responded that it is empty, so a seed that is down blocks the first start."
     "tls.mode": TlsMode = tls.defaults.mode;
     "Whether the listeners use [TLS](security.md). The keys in `tls` apply to all listeners but the internal one. `accept` and `prefer` allow both TLS and plaintext on the same port, so that clients can move one at a time."
     "tls.cert": Option<PathBuf> = tls.defaults.cert;
@@ -379,6 +379,10 @@ keys! {
     "The longest transaction timeout that a producer may ask for, like Kafka's `transaction.max.timeout.ms`. If a producer disappears, its open transaction holds back read-committed consumers for up to its timeout."
     "replicas.respread_after": Span = respread.after in "0ms" to "365d";
     "How long the same brokers must have been live before the controller moves replicas of partitions that [depend on one rack](racks.md). 0 disables this, which keeps a manual assignment within one rack. Use the same value on all brokers."
+    "replicas.auto_replace": bool = replacement.is_automatic;
+    "Whether the controller [replaces a broker](runbook.md#a-disk-is-wiped-or-not-mounted) that returns with an empty data directory at the same address, without an operator's approval. It does so only while every Raft group of that broker has a quorum without it. Leave it off if a disk can fail to mount. Use the same value on all brokers."
+    "raft.bootstrap_wait": Option<Span> = replacement.bootstrap_wait in "0ms" to "10m";
+    "How long an empty initial broker waits for a call from a survivor of an earlier cluster before it forms a new one. The default is 4 s, or 400 ms if its internal address is a loopback address."
     "groups.coordinators": u32 = groups.coordinators in "1" to "1000";
     "The number of group coordinators: the Raft groups that consumer groups are spread across. It is fixed when the first consumer group is created. With too few, busy groups share a leader. With too many, idle coordinators cost CPU."
     "kafka.auto_create_topics": bool = kafka.auto_create_topics;

@@ -35,7 +35,9 @@ pub use networks::NetworkListener;
 pub use proxies::Proxies;
 pub use reference::reference;
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
-pub use settings::{JournalConfig, KafkaConfig, RespreadConfig, Settings, TransactionsConfig};
+pub use settings::{
+    JournalConfig, KafkaConfig, ReplacementConfig, RespreadConfig, Settings, TransactionsConfig,
+};
 pub use text::{TextReader, expand_home, read_text, read_text_from};
 pub use tidelog_auth::token::TokenHash;
 pub use tls::{ClientAuth, ListenerTls, TlsConfig, TlsMode};
@@ -57,11 +59,11 @@ pub struct Config {
     /// The broker's rack. A partition's replicas are spread across racks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
-    /// The brokers that form a new cluster, including this one, sorted by id. Empty if `seeds` is
-    /// set.
+    /// The brokers that form a new cluster, sorted by id. A broker that is not one of them joins
+    /// through them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub initial_brokers: Vec<InitialBroker>,
-    /// Internal addresses of brokers in the cluster to join. Empty if `initial_brokers` is set.
+    /// Internal addresses of brokers in the cluster to join.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub seeds: Vec<HostPort>,
     /// The three listeners.
@@ -318,6 +320,17 @@ impl Config {
     #[must_use]
     pub fn print(&self) -> String {
         toml::to_string(self).expect("every value can be serialized as TOML")
+    }
+
+    /// The address at which the other brokers reach this one, unless its port is chosen at startup.
+    pub(crate) fn internal_address(&self) -> &HostPort {
+        self.advertised(ListenerName::Internal).unwrap_or(&self.listener.internal.bind)
+    }
+
+    /// Whether `initial_brokers` lists this broker. Any other broker joins an existing cluster.
+    #[must_use]
+    pub fn is_initial_broker(&self) -> bool {
+        self.initial_brokers.iter().any(|one| Some(one.id.0) == self.broker_id)
     }
 
     /// The initial brokers as `id@host:port`, the form in which the handshake compares them.

@@ -107,6 +107,8 @@ mod tests {
         for key in KEYS.iter().filter(|key| key.name.ends_with("proxy_from")) {
             assert!((key.put)(&mut config, "10.0.0.1"));
         }
+        config.replacement.is_automatic = true;
+        config.replacement.bootstrap_wait = Some(crate::config::Span::ms(1_000));
         config.journal.partitions_min = 1;
         config.transactions.timeout_max = crate::config::Span::ms(1_000);
         let mut fields = Vec::new();

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
+use std::time::Duration;
 
 use serde::Serialize;
 
 use super::proxies::ProxyConfig;
+use super::security::is_loopback;
 use super::{
     Config, ConfigError, HostPort, ListenerConfig, ListenerTls, NetworkListener, OptionalListener,
     SecurityConfig, Span, TlsConfig, check, load,
@@ -48,6 +50,8 @@ pub struct Settings {
     pub networks: Vec<NetworkListener>,
     /// `replicas.respread_after`.
     pub respread: RespreadConfig,
+    /// `replicas.auto_replace` and `raft.bootstrap_wait`.
+    pub replacement: ReplacementConfig,
     pub(super) proxies: ProxyConfig,
 }
 
@@ -63,6 +67,17 @@ impl Default for RespreadConfig {
     fn default() -> Self {
         Self { after: Span::ms(600_000) }
     }
+}
+
+/// How the cluster treats brokers that start with an empty data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplacementConfig {
+    /// Whether the controller admits a broker that has lost its disk without an operator's approval.
+    pub is_automatic: bool,
+    /// How long an empty initial broker waits for a call from a survivor of an earlier cluster. The
+    /// default depends on its address.
+    pub bootstrap_wait: Option<Span>,
 }
 
 /// The limits of transactions.
@@ -203,6 +218,12 @@ impl Settings {
         if self.respread != RespreadConfig::default() {
             insert(&mut text, "replicas", "respread_after", &self.respread.after);
         }
+        if self.replacement.is_automatic {
+            insert(&mut text, "replicas", "auto_replace", &true);
+        }
+        if let Some(wait) = &self.replacement.bootstrap_wait {
+            insert(&mut text, "raft", "bootstrap_wait", wait);
+        }
         if self.journal != JournalConfig::default() {
             text += &section("journal", &self.journal);
         }
@@ -218,6 +239,13 @@ impl Settings {
             text += &toml::to_string(&table).expect("every value can be serialized as TOML");
         }
         text
+    }
+
+    /// How long an empty initial broker waits before it forms a cluster. A survivor redials every
+    /// 200 ms. Across a network, one attempt may first take its whole timeout of 3 s.
+    pub(crate) fn bootstrap_wait(&self) -> Duration {
+        let default_ms = if is_loopback(self.internal_address()) { 400 } else { 4_000 };
+        self.replacement.bootstrap_wait.unwrap_or(Span::ms(default_ms)).0
     }
 
     /// The TLS settings of each listener that is turned on.

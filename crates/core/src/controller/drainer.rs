@@ -54,6 +54,7 @@ pub(crate) async fn follow(cluster: Arc<Cluster>, config: Settings) {
         let declared_lost = declared_lost(&cluster);
         mark_draining(&cluster, &declared_lost).await;
         lost.extend(declared_lost);
+        super::replacement::forget_old_replicas(&cluster).await;
         drain(&cluster, &live, &lost).await;
         widen_coordinators(&cluster, &live, &lost).await;
         stable.take_if(|(brokers, _)| *brokers != live);

@@ -72,7 +72,7 @@ async fn step(cluster: &Cluster, is_changing: bool) -> bool {
     let status = cluster.metadata.raft_status();
     let voters: BTreeSet<NodeId> = status.voters.iter().copied().collect();
     let learners: BTreeSet<NodeId> = status.learners.iter().copied().collect();
-    let target = target(&candidates(cluster, &machine), &voters);
+    let target = target_with_replacements(candidates(cluster, &machine), &voters);
     if target == (Target { voters, learners }) {
         if is_changing {
             let (voters, learners) = (format_ids(&target.voters), format_ids(&target.learners));
@@ -106,6 +106,27 @@ fn candidates(cluster: &Cluster, machine: &Machine) -> Vec<Candidate> {
         is_draining: broker.is_draining,
     };
     machine.brokers().map(candidate).collect()
+}
+
+/// Like [`target`], but a broker that was replaced takes over the vote of its earlier incarnation
+/// once it is live. Until then the earlier one counts as a voter that is down, and the new one is a
+/// learner. Otherwise three voters would shrink to one, or every change would wait for that broker.
+fn target_with_replacements(mut brokers: Vec<Candidate>, voters: &BTreeSet<NodeId>) -> Target {
+    let (mut seats, mut successors) = (voters.clone(), BTreeMap::new());
+    for broker in brokers.iter_mut().filter(|broker| !voters.contains(&broker.node)) {
+        let Some(old) = voters.iter().find(|old| old.broker == broker.node.broker) else {
+            continue;
+        };
+        if broker.is_live {
+            seats.insert(broker.node);
+        } else {
+            successors.insert(*old, std::mem::replace(&mut broker.node, *old));
+        }
+    }
+    let mut target = target(&brokers, &seats);
+    target.learners.retain(|node| !successors.contains_key(node));
+    target.learners.extend(successors.into_values());
+    target
 }
 
 /// Computes the target membership from the current `voters`.
@@ -250,6 +271,22 @@ mod tests {
         assert_eq!(of(&gone, &[1, 2, 3, 4, 5]), (vec![1, 2, 3], vec![4, 5]));
         let one_gone = [drained(1), drained(2), broker(3), broker(4), dead(5)];
         assert_eq!(of(&one_gone, &[1, 2, 3, 4, 5]), (vec![1, 3, 4], vec![2, 5]));
+    }
+
+    #[test]
+    fn a_replaced_broker_takes_over_its_vote_once_it_is_live() {
+        let voters: BTreeSet<_> = [1, 2, 3].map(|id| NodeId::new(id, 1)).into();
+        let new = NodeId::new(2, 2);
+        let with = |second: Candidate| {
+            let brokers = vec![broker(1), Candidate { node: new, ..second }, broker(3), broker(4)];
+            target_with_replacements(brokers, &voters)
+        };
+        let learners = [new, NodeId::new(4, 1)].into();
+        assert_eq!(with(dead(2)), Target { voters: voters.clone(), learners });
+        assert_eq!(with(broker(2)).voters, [NodeId::new(1, 1), new, NodeId::new(3, 1)].into());
+        let without_it = [1, 3, 4].map(|id| NodeId::new(id, 1)).into();
+        let drained = with(Candidate { is_draining: true, ..dead(2) });
+        assert_eq!(drained, Target { voters: without_it, learners: [new].into() });
     }
 
     #[test]

@@ -12,6 +12,7 @@ use tidelog_types::{BrokerId, NodeId, PartitionId, RaftGroupId};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use super::replacement::with_replacements;
 use crate::auth::{Operation, Resource};
 use crate::cluster::{Cluster, Phase};
 use crate::replicas::availability::Availability;
@@ -62,6 +63,9 @@ impl Session {
             ..ClusterHealthResponse::default()
         };
         Ok(match phase {
+            Phase::Waiting(reason) if self.core.handshake.wiped_from().is_some() => {
+                unavailable(format!("broker {broker_id} is waiting for {reason}"))
+            }
             Phase::Waiting(reason) => unavailable(format!(
                 "the cluster has not formed: broker {broker_id} is waiting for {reason}"
             )),
@@ -71,6 +75,7 @@ impl Session {
             Phase::Running(cluster) => {
                 let problems = self.find_problems(&cluster).await;
                 let health = with_tls_problems(health_of(&cluster, problems).await, &self.core.tls);
+                let health = with_replacements(&self.core, &cluster, health);
                 let warnings = self.core.security_warnings();
                 ClusterHealthResponse { warnings, ..self.with_outages(&cluster, health).await }
             }
@@ -238,15 +243,19 @@ fn summarize_waits(awaited: &[AwaitedBroker]) -> String {
     awaited.iter().map(describe).collect()
 }
 
-/// Whether a partition is under-replicated: one of its brokers is down, its local replica is out of
-/// service, or a follower lags too far. Only the partition's leader can detect lag.
+/// Whether a partition is under-replicated: one of its brokers is down or refilling, its local
+/// replica is out of service, or a follower lags too far. Only the partition's leader can detect lag.
 pub(crate) fn is_under_replicated(
     cluster: &Cluster,
     live: &BTreeSet<BrokerId>,
     group: RaftGroupId,
     partition: &Partition,
 ) -> bool {
-    if partition.replicas.iter().any(|id| !live.contains(id)) {
+    let machine = cluster.machine();
+    let is_lost = |node: &NodeId| machine.has_removed(*node);
+    if partition.replicas.iter().any(|id| !live.contains(id))
+        || partition.voters.iter().any(is_lost)
+    {
         return true;
     }
     let Some(replica) = cluster.hosted.find(group) else { return false };

@@ -9,6 +9,7 @@ pub(crate) mod partitions;
 pub(crate) mod placement;
 pub(crate) mod rebalance;
 mod recover;
+pub(crate) mod replacement;
 mod replication_factor;
 mod settings;
 mod stop;

@@ -51,6 +51,7 @@ impl Session {
             )));
         }
         let mut lost = lost(&cluster, &request)?;
+        lost.extend(replaced(&cluster.machine()));
         let groups = groups(&cluster, &request, &lost)?;
         check_reachable(&cluster, &groups, &mut lost)?;
         let others = survey(&cluster, &lost, None, &groups).await?;
@@ -72,10 +73,13 @@ impl Session {
                 done?
             }
         };
+        // A broker is not lost because an earlier disk of its own is.
+        let machine = cluster.machine();
+        replaced(&machine).for_each(|node| _ = lost.remove(&node));
         Ok(UnsafeRecoverResponse {
             lost_broker_ids: lost.iter().map(|node| node.broker.0).collect(),
             groups: recovered,
-            gone: gone(&cluster.machine(), &lost),
+            gone: gone(&machine, &lost),
         })
     }
 }
@@ -164,6 +168,13 @@ fn lost(cluster: &Cluster, request: &UnsafeRecoverRequest) -> Result<BTreeSet<No
         }
     };
     request.lost_broker_ids.iter().map(node).collect()
+}
+
+/// The earlier incarnations of all brokers. One may still be a voter while its successor refills.
+fn replaced(machine: &Machine) -> impl Iterator<Item = NodeId> {
+    machine
+        .brokers()
+        .flat_map(|broker| (1..broker.incarnation.0).map(|old| NodeId::new(broker.id.0, old)))
 }
 
 /// The Raft groups to recover. If the request names none, these are all Raft groups that have a

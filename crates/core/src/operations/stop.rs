@@ -1,42 +1,13 @@
-//! `CanStop`: checks whether every Raft group keeps its majority if a broker or a rack stops. Each
-//! leader checks its own Raft groups from its followers' progress. A Raft group with no responding leader
-//! also counts as at risk.
+//! `CanStop`: reports whether every Raft group keeps its majority if a broker or a rack stops.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
-
-use futures_util::future::join_all;
 use tidelog_proto::v1::{CanStopRequest, CanStopResponse, Error, StopRisk};
-use tidelog_raft::{RaftStatus, Role};
-use tidelog_types::{BrokerId, LogIndex, NodeId, RaftGroupId};
-use tokio::time::{Instant, sleep};
-use tracing::warn;
+use tidelog_types::{BrokerId, RaftGroupId};
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
+use crate::replicas::quorums::{StopCheck, check_everywhere, check_local, stopping};
 use crate::request::{topic_name, unknown_broker};
 use crate::{Session, invalid, limits};
-
-/// How long a follower has to catch up with the entries that were already committed when the
-/// `CanStop` request arrived.
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How often a leader checks its followers' progress until `REPLICATION_TIMEOUT` passes.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// How long another broker may take to check the Raft groups that it leads.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// The results of a `CanStop` check, for the Raft groups that have a voter on a broker to be
-/// stopped.
-#[derive(Debug, Default)]
-struct StopCheck {
-    /// The Raft groups whose leader has responded.
-    led: BTreeSet<RaftGroupId>,
-    /// The Raft groups that would lose their majority if the broker stopped, with the reason.
-    risks: BTreeMap<RaftGroupId, String>,
-}
 
 impl Session {
     pub(crate) async fn handle_can_stop(
@@ -52,22 +23,7 @@ impl Session {
         }
         let caught_up = cluster.refresh().await;
         check_exists(&cluster, &request)?;
-        let brokers = stopping(&cluster, &request);
-        let others = cluster.live_brokers().into_iter().filter(|id| *id != cluster.me.broker);
-        let others = join_all(others.map(|other| check_remote(&cluster, other, &request)));
-        let (mut found, others) = tokio::join!(check_local(&cluster, &brokers), others);
-        for other in others.into_iter().flatten() {
-            found.led.extend(other.led);
-            found.risks.extend(other.risks);
-        }
-        for group in with_replica_on(&cluster, &brokers) {
-            if !found.led.contains(&group) {
-                found.risks.insert(group, "it has no reachable leader".to_owned());
-            }
-        }
-        if let Err(error) = caught_up {
-            found.risks.insert(RaftGroupId::METADATA, error.message);
-        }
+        let found = check_everywhere(&cluster, &request, caught_up).await;
         Ok(response(&cluster, &request, &found, limits::HEALTH_PARTITIONS_MAX))
     }
 }
@@ -80,27 +36,6 @@ fn check_exists(cluster: &Cluster, request: &CanStopRequest) -> Result<(), Error
         rack if rack.is_empty() || racks.contains(rack) => Ok(()),
         rack => Err(invalid(format!("no broker is in rack {rack:.100}: the racks are {racks:?}"))),
     }
-}
-
-/// The brokers that the request asks about.
-fn stopping(cluster: &Cluster, request: &CanStopRequest) -> BTreeSet<BrokerId> {
-    if request.rack.is_empty() {
-        return BTreeSet::from([BrokerId(request.broker_id)]);
-    }
-    let machine = cluster.machine();
-    let in_rack = machine.brokers().filter(|broker| broker.rack.as_ref() == Some(&request.rack));
-    in_rack.map(|broker| broker.id).collect()
-}
-
-/// The Raft groups that have a replica on one of `brokers`, according to the metadata.
-fn with_replica_on(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> Vec<RaftGroupId> {
-    let status = cluster.metadata.raft_status();
-    let votes = status.voters.iter().any(|voter| brokers.contains(&voter.broker));
-    let machine = cluster.machine();
-    let partitions = machine.live_partitions();
-    let partitions = partitions.filter(|(_, partition)| !partition.brokers().is_disjoint(brokers));
-    let partitions = partitions.map(|(group, _)| group);
-    votes.then_some(RaftGroupId::METADATA).into_iter().chain(partitions).collect()
 }
 
 fn response(
@@ -134,180 +69,5 @@ fn response(
         risk_count: risks as u32,
         led: Vec::new(),
         rack: request.rack.clone(),
-    }
-}
-
-/// Asks `other` to check the Raft groups that it leads. Returns `None` if it does not respond.
-async fn check_remote(
-    cluster: &Cluster,
-    other: BrokerId,
-    request: &CanStopRequest,
-) -> Option<StopCheck> {
-    let reply = cluster.forward(other, request, RESPONSE_TIMEOUT).await;
-    let reply =
-        reply.inspect_err(|err| warn!(%other, %err, "cannot ask another broker whether its Raft groups would keep their majority")).ok()?;
-    // An older broker ignores the rack.
-    if reply.rack != request.rack {
-        return None;
-    }
-    let group = |bytes: &bytes::Bytes| Some(RaftGroupId::from_bytes(bytes[..].try_into().ok()?));
-    let machine = cluster.machine();
-    let risk = |risk: StopRisk| {
-        let topic = match risk.topic.as_str() {
-            "" => RaftGroupId::METADATA.topic,
-            name => machine.topic_by_name(name)?.id,
-        };
-        Some((RaftGroupId::new(topic, tidelog_types::PartitionId(risk.partition)), risk.reason))
-    };
-    Some(StopCheck {
-        led: reply.led.iter().filter_map(group).collect(),
-        risks: reply.risks.into_iter().filter_map(risk).collect(),
-    })
-}
-
-/// Checks the Raft groups that this broker leads.
-async fn check_local(cluster: &Arc<Cluster>, brokers: &BTreeSet<BrokerId>) -> StopCheck {
-    let (hosted, machine) = (cluster.hosted.all(), cluster.machine());
-    let groups = hosted.iter().map(|replica| replica.group).chain([RaftGroupId::METADATA]);
-    let led = groups.filter_map(|group| {
-        let status = status(cluster, group)?;
-        // The broker to be stopped may be assigned a replica that is not a voter yet. Report on
-        // that Raft group too: the broker that collects the results expects an answer for it, and
-        // would otherwise conclude that it has no leader.
-        let is_named =
-            || machine.partition(group).is_some_and(|one| !one.brokers().is_disjoint(brokers));
-        let votes = status.voters.iter().any(|voter| brokers.contains(&voter.broker)) || is_named();
-        let leads = status.leadership.role == Role::Leader && status.leadership.ready;
-        (votes && leads).then(|| (group, status.committed.map_or(LogIndex::ZERO, |at| at.index)))
-    });
-    let mut open: Vec<_> = led.collect();
-    let mut found =
-        StopCheck { led: open.iter().map(|(group, _)| *group).collect(), risks: BTreeMap::new() };
-    let asked = Instant::now();
-    loop {
-        found.risks.clear();
-        let live = cluster.node.live();
-        for (group, committed) in &open {
-            let gone = "its leader's replica was taken offline or removed during the check";
-            let risk = match status(cluster, *group) {
-                Some(now) => risk(&now, cluster.me, brokers, *committed, asked.elapsed(), &live),
-                None => Some(gone.to_owned()),
-            };
-            if let Some(risk) = risk {
-                found.risks.insert(*group, risk);
-            }
-        }
-        open.retain(|(group, _)| found.risks.contains_key(group));
-        if open.is_empty() || asked.elapsed() >= REPLICATION_TIMEOUT {
-            return found;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-fn status(cluster: &Cluster, group: RaftGroupId) -> Option<RaftStatus> {
-    if group == RaftGroupId::METADATA {
-        return Some(cluster.metadata.raft_status());
-    }
-    cluster.hosted.find(group)?.raft_status()
-}
-
-/// Explains why a Raft group would lose its majority without `brokers`. Returns `None` if the
-/// majority would remain.
-///
-/// A follower that has just crashed still looks caught up. So a follower counts towards the
-/// majority only if it has responded since the `CanStop` request arrived, which was `asked` ago.
-fn risk(
-    status: &RaftStatus,
-    me: NodeId,
-    brokers: &BTreeSet<BrokerId>,
-    committed: LogIndex,
-    asked: Duration,
-    live: &BTreeSet<NodeId>,
-) -> Option<String> {
-    let (mut in_sync, mut missing) = (0, Vec::new());
-    for voter in status.voters.iter().filter(|voter| !brokers.contains(&voter.broker)) {
-        let matched = status.matched.get(voter).copied().flatten().unwrap_or(LogIndex::ZERO);
-        let responds = status.silent.get(voter).is_some_and(|silent| *silent < asked);
-        let id = voter.broker;
-        if *voter == me {
-            in_sync += 1;
-        } else if !live.contains(voter) {
-            missing.push(format!("broker {id} is down"));
-        } else if !responds {
-            missing.push(format!("the replica on broker {id} does not respond"));
-        } else if matched < committed {
-            let entries = committed.0 - matched.0;
-            missing.push(format!("the replica on broker {id} lags by {entries} entries"));
-        } else {
-            in_sync += 1;
-        }
-    }
-    let needed = status.voters.len() / 2 + 1;
-    if in_sync >= needed {
-        return None;
-    }
-    let why = if missing.is_empty() { String::new() } else { format!(": {}", missing.join(", ")) };
-    let all = status.voters.len();
-    Some(format!("needs {needed} of {all} replicas, but {in_sync} would remain{why}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use tidelog_types::{LogPosition, Term};
-
-    use super::*;
-
-    const ASKED: Duration = Duration::from_millis(50);
-
-    fn node(broker: u32) -> NodeId {
-        NodeId::new(broker, 1)
-    }
-
-    /// Broker 1 leads. Brokers 2 and 3 have just responded and match up to these indexes.
-    fn led_by_1(second: u64, third: u64) -> RaftStatus {
-        let mut status = RaftStatus::default();
-        status.voters = vec![node(1), node(2), node(3)];
-        let committed = LogPosition { term: Term(1), index: LogIndex(10) };
-        status.committed = Some(committed);
-        for (broker, index) in [(2, second), (3, third)] {
-            status.matched.insert(node(broker), Some(LogIndex(index)));
-            status.silent.insert(node(broker), Duration::from_millis(10));
-        }
-        status
-    }
-
-    fn needs(status: &RaftStatus, broker: u32, live: &[u32]) -> Option<String> {
-        let live = live.iter().map(|id| node(*id)).collect();
-        risk(status, node(1), &BTreeSet::from([BrokerId(broker)]), LogIndex(10), ASKED, &live)
-    }
-
-    #[test]
-    fn a_broker_is_needed_if_too_few_other_replicas_are_in_sync() {
-        let status = led_by_1(10, 11);
-        assert_eq!(needs(&status, 1, &[1, 2, 3]), None);
-        assert_eq!(needs(&status, 2, &[1, 2, 3]), None);
-        let down = needs(&status, 2, &[1, 2]).unwrap();
-        assert!(down.contains("1 would remain") && down.contains("broker 3 is down"), "{down}");
-        let behind = needs(&led_by_1(10, 7), 2, &[1, 2, 3]).unwrap();
-        assert!(behind.contains("broker 3 lags by 3 entries"), "{behind}");
-        // Stopping a replica that is already down and lagging is safe.
-        assert_eq!(needs(&led_by_1(10, 7), 3, &[1, 2]), None);
-    }
-
-    #[test]
-    fn an_unresponsive_replica_does_not_count() {
-        let mut status = led_by_1(10, 10);
-        status.silent.insert(node(3), ASKED);
-        let silent = needs(&status, 2, &[1, 2, 3]).unwrap();
-        assert!(silent.contains("on broker 3 does not respond"), "{silent}");
-    }
-
-    #[test]
-    fn the_only_replica_is_always_needed() {
-        let mut status = RaftStatus::default();
-        status.voters = vec![node(1)];
-        let alone = needs(&status, 1, &[1]).unwrap();
-        assert_eq!(alone, "needs 1 of 1 replicas, but 0 would remain");
     }
 }

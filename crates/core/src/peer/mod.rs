@@ -1,5 +1,5 @@
 //! The services that only brokers call: `RaftService`, `controller`, `propagation`, `transactions`,
-//! `queues`, `activity` and `health`.
+//! `queues`, `activity`, `health` and `replacement`.
 //!
 //! A broker sends its requests through `cluster::forward`. A forwarded client request arrives at the
 //! ordinary public service on the internal listener.
@@ -10,6 +10,7 @@ mod controller;
 mod health;
 mod propagation;
 mod queues;
+mod replacement;
 mod transactions;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use tidelog_proto::v1::health_peer_service_server::HealthPeerServiceServer;
 use tidelog_proto::v1::propagation_service_server::PropagationServiceServer;
 use tidelog_proto::v1::queue_peer_service_server::QueuePeerServiceServer;
 use tidelog_proto::v1::raft_service_server::{RaftServiceServer, SERVICE_NAME};
+use tidelog_proto::v1::replacement_peer_service_server::ReplacementPeerServiceServer;
 use tidelog_proto::v1::transaction_peer_service_server::TransactionPeerServiceServer;
 use tonic::body::Body;
 use tonic::codegen::http::Request;
@@ -75,6 +77,9 @@ impl Core {
             .add_service(queues)
             .add_service(ActivityPeerServiceServer::new(activity::ActivityPeer(Arc::clone(self))))
             .add_service(HealthPeerServiceServer::new(health::HealthPeer(Arc::clone(self))))
+            .add_service(ReplacementPeerServiceServer::new(replacement::ReplacementPeer(
+                Arc::clone(self),
+            )))
             .add_service(controller)
             .add_service(propagation)
             .add_service(transactions)

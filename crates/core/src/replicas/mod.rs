@@ -6,6 +6,7 @@
 pub(crate) mod availability;
 pub(crate) mod journal;
 pub(crate) mod leaders;
+pub(crate) mod quorums;
 pub(crate) mod reassignment;
 pub(crate) mod reconcile;
 pub(crate) mod repair;

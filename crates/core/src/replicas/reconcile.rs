@@ -24,6 +24,7 @@ use tidelog_types::{LogIndex, NodeId, PartitionId, RaftGroupId, TopicId, TopicNa
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
+use super::reassignment::is_settled;
 use super::repair;
 use crate::cluster::hosted::{BatchRules, Replica, ReplicaState};
 use crate::cluster::{CATCH_UP_TIMEOUT, Cluster, log_names};
@@ -136,7 +137,7 @@ fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionCo
         segment_age: config.segment_age,
         compaction: config.compaction,
         durability: config.durability,
-        is_settled: is_settled(partition),
+        is_settled: is_settled(machine, partition),
     })
 }
 
@@ -215,14 +216,6 @@ fn followers_first(wanted: Vec<Wanted>) -> impl Iterator<Item = Wanted> {
         Bootstrap::Follows | Bootstrap::Over => *position,
     });
     placed.into_iter().map(|(_, wanted)| wanted)
-}
-
-/// Whether the partition has no move in progress: its voters match its assigned replicas, and every
-/// removed replica has been told to delete its data.
-fn is_settled(partition: &Partition) -> bool {
-    let voters: BTreeSet<_> = partition.voters.iter().map(|node| node.broker).collect();
-    let target: BTreeSet<_> = partition.replicas.iter().copied().collect();
-    voters == target && partition.leaving.iter().all(|leaving| leaving.released)
 }
 
 fn bootstrap(partition: &Partition, me: NodeId) -> Bootstrap {

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use tidelog_raft::{BoxedIo, Connector, Dial};
+use tidelog_raft::{BoxedIo, Connector, Dial, Lookup};
 use tidelog_tls::BrokerTls;
 use tidelog_types::BrokerId;
 use tracing::warn;
@@ -54,5 +54,9 @@ impl Connector for TlsConnector {
 
     fn connect_to(&self, address: String, broker: Option<BrokerId>) -> Dial {
         Box::pin(self.clone().dial(address, broker))
+    }
+
+    fn resolve(&self, address: String) -> Lookup {
+        self.plain.resolve(address)
     }
 }

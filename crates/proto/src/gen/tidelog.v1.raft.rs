@@ -944,6 +944,53 @@ pub struct ActivityOfGroup {
     #[prost(uint64, optional, tag = "4")]
     pub lag_ms: ::core::option::Option<u64>,
 }
+/// RequestReplacementRequest comes from a registered broker whose data directory is empty. The broker
+/// repeats it until it is admitted.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestReplacementRequest {
+    /// Id of the broker.
+    #[prost(uint32, tag = "1")]
+    pub broker_id: u32,
+    /// 16 random bytes that are the same in all requests of one process.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub token: ::prost::bytes::Bytes,
+    /// The advertised address of the broker's internal listener.
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    /// The id of the cluster that knows the broker.
+    #[prost(string, tag = "4")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// Asks the receiver to forward the request to the controller.
+    #[prost(bool, tag = "5")]
+    pub forward: bool,
+}
+/// RequestReplacementResponse admits the broker, or says why it must wait.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestReplacementResponse {
+    /// The broker's new incarnation. 0 if it is not admitted.
+    #[prost(uint32, tag = "1")]
+    pub incarnation: u32,
+    /// Why the broker is not admitted.
+    #[prost(string, tag = "2")]
+    pub obstacle: ::prost::alloc::string::String,
+}
+/// ApproveReplacementRequest names a broker that waits with an empty data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ApproveReplacementRequest {
+    /// Id of the broker.
+    #[prost(uint32, tag = "1")]
+    pub broker_id: u32,
+    /// See ReplaceBrokerRequest.
+    #[prost(bool, tag = "2")]
+    pub force: bool,
+}
+/// ApproveReplacementResponse confirms the replacement.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ApproveReplacementResponse {
+    /// The broker's new incarnation.
+    #[prost(uint32, tag = "1")]
+    pub incarnation: u32,
+}
 /// Generated client implementations.
 pub mod raft_service_client {
     #![allow(
@@ -3406,6 +3453,399 @@ pub mod activity_peer_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.ActivityPeerService";
     impl<T> tonic::server::NamedService for ActivityPeerServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod replacement_peer_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// ReplacementPeerService replaces a broker that has lost its disk.
+    #[derive(Debug, Clone)]
+    pub struct ReplacementPeerServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> ReplacementPeerServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ReplacementPeerServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ReplacementPeerServiceClient::new(
+                InterceptedService::new(inner, interceptor),
+            )
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// RequestReplacement asks for a new incarnation on behalf of a broker that has lost its disk. Any
+        /// broker but the controller responds with NOT_CONTROLLER, unless `forward` is set.
+        pub async fn request_replacement(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RequestReplacementRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RequestReplacementResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.ReplacementPeerService/RequestReplacement",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "tidelog.v1.ReplacementPeerService",
+                        "RequestReplacement",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// ApproveReplacement carries out a ReplaceBroker call that another broker has authorized.
+        pub async fn approve_replacement(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ApproveReplacementRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApproveReplacementResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.ReplacementPeerService/ApproveReplacement",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "tidelog.v1.ReplacementPeerService",
+                        "ApproveReplacement",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod replacement_peer_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ReplacementPeerServiceServer.
+    #[async_trait]
+    pub trait ReplacementPeerService: std::marker::Send + std::marker::Sync + 'static {
+        /// RequestReplacement asks for a new incarnation on behalf of a broker that has lost its disk. Any
+        /// broker but the controller responds with NOT_CONTROLLER, unless `forward` is set.
+        async fn request_replacement(
+            &self,
+            request: tonic::Request<super::RequestReplacementRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RequestReplacementResponse>,
+            tonic::Status,
+        >;
+        /// ApproveReplacement carries out a ReplaceBroker call that another broker has authorized.
+        async fn approve_replacement(
+            &self,
+            request: tonic::Request<super::ApproveReplacementRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApproveReplacementResponse>,
+            tonic::Status,
+        >;
+    }
+    /// ReplacementPeerService replaces a broker that has lost its disk.
+    #[derive(Debug)]
+    pub struct ReplacementPeerServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ReplacementPeerServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>>
+    for ReplacementPeerServiceServer<T>
+    where
+        T: ReplacementPeerService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.ReplacementPeerService/RequestReplacement" => {
+                    #[allow(non_camel_case_types)]
+                    struct RequestReplacementSvc<T: ReplacementPeerService>(pub Arc<T>);
+                    impl<
+                        T: ReplacementPeerService,
+                    > tonic::server::UnaryService<super::RequestReplacementRequest>
+                    for RequestReplacementSvc<T> {
+                        type Response = super::RequestReplacementResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RequestReplacementRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ReplacementPeerService>::request_replacement(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RequestReplacementSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.ReplacementPeerService/ApproveReplacement" => {
+                    #[allow(non_camel_case_types)]
+                    struct ApproveReplacementSvc<T: ReplacementPeerService>(pub Arc<T>);
+                    impl<
+                        T: ReplacementPeerService,
+                    > tonic::server::UnaryService<super::ApproveReplacementRequest>
+                    for ApproveReplacementSvc<T> {
+                        type Response = super::ApproveReplacementResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ApproveReplacementRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ReplacementPeerService>::approve_replacement(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ApproveReplacementSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ReplacementPeerServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.ReplacementPeerService";
+    impl<T> tonic::server::NamedService for ReplacementPeerServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

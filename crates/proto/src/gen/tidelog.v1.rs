@@ -644,6 +644,26 @@ pub struct ClusterHealthResponse {
     /// network that others have. They don't affect `status`.
     #[prost(string, repeated, tag = "19")]
     pub placement_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The brokers that have lost their disk and are not fully replaced yet, sorted by id.
+    #[prost(message, repeated, tag = "20")]
+    pub replacements: ::prost::alloc::vec::Vec<BrokerReplacement>,
+}
+/// BrokerReplacement is the state of a broker that has lost its disk.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BrokerReplacement {
+    /// Id of the broker.
+    #[prost(uint32, tag = "1")]
+    pub broker_id: u32,
+    /// Whether the broker runs with an empty data directory and waits to be admitted.
+    #[prost(bool, tag = "2")]
+    pub waiting: bool,
+    /// Number of Raft groups in which the admitted broker does not vote yet: partitions, and possibly
+    /// the metadata. Partitions that have lost all their replicas are not counted.
+    #[prost(uint32, tag = "3")]
+    pub refilling: u32,
+    /// One line for operators, which says what to do.
+    #[prost(string, tag = "4")]
+    pub advice: ::prost::alloc::string::String,
 }
 /// AwaitedBroker is a broker whose absence keeps Raft groups without a leader. Another replica of
 /// each has discarded an incomplete write (a torn tail), and this broker may hold the only copy.
@@ -992,6 +1012,27 @@ pub struct RemoveBrokerRequest {
 /// RemoveBrokerResponse has no fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveBrokerResponse {}
+/// ReplaceBrokerRequest names a broker.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplaceBrokerRequest {
+    /// The broker to replace.
+    #[prost(uint32, tag = "1")]
+    pub broker_id: u32,
+    /// Replaces the broker even if some partitions have no replica on any other broker. They stay
+    /// offline until their topics are deleted, even if the old disk is found.
+    #[prost(bool, tag = "2")]
+    pub force: bool,
+    /// Timeout. 0 means 10,000. At most 300,000.
+    #[prost(uint32, tag = "3")]
+    pub timeout_ms: u32,
+}
+/// ReplaceBrokerResponse confirms the replacement.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplaceBrokerResponse {
+    /// The broker's new incarnation.
+    #[prost(uint32, tag = "1")]
+    pub incarnation: u32,
+}
 /// FinalizeUpgradeRequest names a feature level.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinalizeUpgradeRequest {
@@ -3082,6 +3123,311 @@ pub mod admin_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.AdminService";
     impl<T> tonic::server::NamedService for AdminServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod broker_admin_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// BrokerAdminService replaces brokers. It is separate from AdminService so that existing
+    /// implementations of that service keep compiling.
+    #[derive(Debug, Clone)]
+    pub struct BrokerAdminServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> BrokerAdminServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> BrokerAdminServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            BrokerAdminServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// ReplaceBroker admits a broker that has lost its disk, and is running again with an empty data
+        /// directory. The broker keeps its id, becomes a new incarnation, and copies its replicas from its
+        /// peers. Fails unless every Raft group of the broker has a quorum without it. ClusterHealth shows
+        /// the progress.
+        pub async fn replace_broker(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReplaceBrokerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplaceBrokerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.BrokerAdminService/ReplaceBroker",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.BrokerAdminService", "ReplaceBroker"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod broker_admin_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with BrokerAdminServiceServer.
+    #[async_trait]
+    pub trait BrokerAdminService: std::marker::Send + std::marker::Sync + 'static {
+        /// ReplaceBroker admits a broker that has lost its disk, and is running again with an empty data
+        /// directory. The broker keeps its id, becomes a new incarnation, and copies its replicas from its
+        /// peers. Fails unless every Raft group of the broker has a quorum without it. ClusterHealth shows
+        /// the progress.
+        async fn replace_broker(
+            &self,
+            request: tonic::Request<super::ReplaceBrokerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplaceBrokerResponse>,
+            tonic::Status,
+        >;
+    }
+    /// BrokerAdminService replaces brokers. It is separate from AdminService so that existing
+    /// implementations of that service keep compiling.
+    #[derive(Debug)]
+    pub struct BrokerAdminServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> BrokerAdminServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for BrokerAdminServiceServer<T>
+    where
+        T: BrokerAdminService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.BrokerAdminService/ReplaceBroker" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReplaceBrokerSvc<T: BrokerAdminService>(pub Arc<T>);
+                    impl<
+                        T: BrokerAdminService,
+                    > tonic::server::UnaryService<super::ReplaceBrokerRequest>
+                    for ReplaceBrokerSvc<T> {
+                        type Response = super::ReplaceBrokerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReplaceBrokerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BrokerAdminService>::replace_broker(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReplaceBrokerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for BrokerAdminServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.BrokerAdminService";
+    impl<T> tonic::server::NamedService for BrokerAdminServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

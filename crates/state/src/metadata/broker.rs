@@ -162,6 +162,12 @@ impl Broker {
         levels(self.software.as_ref())
     }
 
+    /// Whether the current incarnation was granted to the join request with this token.
+    #[must_use]
+    pub const fn was_admitted_with(&self, token: u128) -> bool {
+        token != 0 && self.incarnation_token == token
+    }
+
     /// The Raft node id of the broker's current incarnation.
     #[must_use]
     pub const fn node(&self) -> NodeId {

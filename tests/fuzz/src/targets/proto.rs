@@ -106,6 +106,8 @@ messages! {
     DispatchResponse, LeasedRecord, QueueBoundary, BoundaryTransaction,
     ReportActivityRequest, ReportActivityResponse, LatencyBucket, ActivityOfReplica, ActivityOfGroup,
     ReportAvailabilityRequest, ReportAvailabilityResponse, TornTailWait, AwaitedBroker,
+    ReplaceBrokerRequest, ReplaceBrokerResponse, BrokerReplacement, RequestReplacementRequest,
+    RequestReplacementResponse, ApproveReplacementRequest, ApproveReplacementResponse,
     KeyAppendRequest, KeyAppendRecord, Condition, KeyAppendResponse, KeysAppended, Conflict,
     FailedCondition, Freshness, KeyRecord, KeyGetRequest, KeyGetResponse, KeyHistoryRequest,
     KeyHistoryResponse, KeyScanRequest, KeyScanResponse, KeyWatchRequest, KeyWatchResponse,

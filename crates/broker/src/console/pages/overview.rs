@@ -41,8 +41,12 @@ pub(in crate::console) fn health_json(health: &ClusterHealthResponse) -> Value {
         HealthStatus::Degraded => "degraded",
         _ => "unavailable",
     };
+    let advice = health.replacements.iter().map(|replacement| &replacement.advice);
     let warnings = Vec::from_iter(
-        health.warnings.iter().chain(&health.queue_warnings).chain(&health.placement_warnings),
+        advice
+            .chain(&health.warnings)
+            .chain(&health.queue_warnings)
+            .chain(&health.placement_warnings),
     );
     json!({"status": status, "summary": health.summary, "warnings": warnings})
 }

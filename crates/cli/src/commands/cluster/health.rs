@@ -55,6 +55,7 @@ pub(crate) struct HealthView {
     clocks_off: Vec<u32>,
     one_way_links: Vec<OneWayLink>,
     awaited_brokers: Vec<AwaitedBroker>,
+    replacements: Vec<Replacement>,
     partitions: u32,
     leaderless_count: u32,
     under_replicated_count: u32,
@@ -78,6 +79,17 @@ struct AwaitedBroker {
     raft_groups: u32,
     /// The time until the last wait times out.
     remaining_ms: u64,
+}
+
+/// A broker that has lost its disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Replacement {
+    broker: u32,
+    /// Whether it waits to be admitted.
+    waiting: bool,
+    /// The number of replicas that it has yet to copy.
+    refilling: u32,
+    advice: String,
 }
 
 pub(super) async fn run(globals: &Globals, args: &HealthArgs) -> Result<ExitCode, Failure> {
@@ -168,6 +180,7 @@ impl From<Health> for HealthView {
                 .map(|link| OneWayLink { from: link.from.0, to: link.to.0 })
                 .collect(),
             awaited_brokers: health.awaited_brokers.iter().map(AwaitedBroker::from).collect(),
+            replacements: health.replacements.into_iter().map(Replacement::from).collect(),
             partitions: health.partitions,
             leaderless_count: health.leaderless_count,
             under_replicated_count: health.under_replicated_count,
@@ -232,9 +245,17 @@ impl HealthView {
             .properties(properties.into_iter().filter(|(_, names)| !names.is_empty()));
         let page = self.one_way_links.iter().fold(page, |page, link| page.sentence(link.line()));
         let outages = self.outages.iter().map(|it| it.line(self.rebuild_after_ms, now, zone));
+        let advice = self.replacements.iter().map(|replacement| replacement.advice.clone());
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
         let awaited = self.awaited_brokers.iter().map(|awaited| awaited.line());
-        awaited.chain(outages).chain(warnings).fold(page, Page::sentence)
+        awaited.chain(outages).chain(advice).chain(warnings).fold(page, Page::sentence)
+    }
+}
+
+impl From<admin::BrokerReplacement> for Replacement {
+    fn from(replacement: admin::BrokerReplacement) -> Self {
+        let admin::BrokerReplacement { broker, is_waiting, refilling, advice, .. } = replacement;
+        Self { broker: broker.0, waiting: is_waiting, refilling, advice }
     }
 }
 

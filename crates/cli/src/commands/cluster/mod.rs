@@ -12,6 +12,7 @@ mod pre_stop;
 mod reachability;
 mod rebalance;
 mod remove;
+mod replace;
 mod resize;
 
 use std::process::ExitCode;
@@ -43,6 +44,8 @@ pub(crate) enum ClusterCommand {
     /// Permanently remove a drained broker from the cluster
     #[command(visible_alias = "rm")]
     Remove(remove::RemoveArgs),
+    /// Let a broker that has lost its disk return under the same ID and refill from its peers
+    Replace(replace::ReplaceArgs),
     /// Spread replicas and leaders evenly across the brokers
     Rebalance(rebalance::RebalanceArgs),
     /// Drain and remove the brokers above ID N, wait for those up to N, and rebalance
@@ -64,6 +67,7 @@ pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode
         ClusterCommand::Brokers => block_on(brokers::run(globals)),
         ClusterCommand::Drain(args) => block_on(drain::run(globals, &args)),
         ClusterCommand::Remove(args) => block_on(remove::run(globals, &args)),
+        ClusterCommand::Replace(args) => block_on(replace::run(globals, &args)),
         ClusterCommand::Rebalance(args) => block_on(rebalance::run(globals, &args)),
         ClusterCommand::Resize(args) => block_on(resize::run(globals, &args)),
         ClusterCommand::FinalizeUpgrade(args) => block_on(finalize_upgrade::run(globals, &args)),

@@ -26,7 +26,7 @@ pub(super) async fn inspect(config: &Config) -> Finding {
     let tries = addresses(config).into_iter().map(|address| async move {
         reach(&address).await.map_err(|why| format!("{address} ({why})"))
     });
-    judge(join_all(tries).await, !config.seeds.is_empty())
+    judge(join_all(tries).await, !config.is_initial_broker())
 }
 
 async fn reach(address: &HostPort) -> Result<(), String> {

@@ -62,6 +62,8 @@ audited! {
         |it| [()], |()| Change::new(if it.cancel { "CancelDrain" } else { "DrainBroker" }, "Broker", it.broker_id, "");
     RemoveBrokerRequest -> RemoveBrokerResponse:
         |it| [()], |()| Change::new("RemoveBroker", "Broker", it.broker_id, "");
+    ReplaceBrokerRequest -> ReplaceBrokerResponse:
+        |it| [()], |()| Change::new("ReplaceBroker", "Broker", it.broker_id, if it.force { "force" } else { "" });
     DeleteGroupRequest -> DeleteGroupResponse:
         |it| [()], |()| Change::new("DeleteGroup", "Group", &it.group_id, "");
     AbortTransactionRequest -> AbortTransactionResponse:

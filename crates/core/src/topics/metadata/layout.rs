@@ -111,7 +111,9 @@ impl Session {
             Some(BrokerAddress { id, address, rack, is_live, down_for })
         };
         let all: Vec<_> = machine.brokers().filter_map(describe).collect();
-        if !all.iter().any(|broker| broker.id == cluster.me.broker) {
+        if !all.iter().any(|broker| broker.id == cluster.me.broker)
+            || cluster.precedes_own_admission()
+        {
             return Err(self.core.unavailable("starting"));
         }
         Ok(Brokers { cluster_id: cluster.id.clone(), local: cluster.me.broker, all })
@@ -194,7 +196,9 @@ impl Session {
             let voters = || partition.voters.iter().map(|node| node.broker);
             let mut replicas = partition.replicas.clone();
             replicas.extend(voters().filter(|id| !partition.replicas.contains(id)));
-            let is_live_voter = |id: &BrokerId| live.contains(id) && voters().any(|it| it == *id);
+            let current = || partition.voters.iter().filter(|node| !machine.has_removed(**node));
+            let is_live_voter =
+                |id: &BrokerId| live.contains(id) && current().any(|node| node.broker == *id);
             PartitionLayout {
                 leader: leader.map(|(node, _)| node.broker).filter(is_reachable),
                 leader_epoch: leader.map(|(_, term)| term.to_leader_epoch()),

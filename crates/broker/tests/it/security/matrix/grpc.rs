@@ -3,6 +3,7 @@
 use futures_util::future::FutureExt;
 use futures_util::stream::{self, Stream, StreamExt};
 use tidelog_proto::v1::admin_service_client::AdminServiceClient as Admin;
+use tidelog_proto::v1::broker_admin_service_client::BrokerAdminServiceClient as Brokers;
 use tidelog_proto::v1::cause_service_client::CauseServiceClient as Causes;
 use tidelog_proto::v1::group_service_client::GroupServiceClient as Groups;
 use tidelog_proto::v1::key_service_client::KeyServiceClient as Keys;
@@ -227,6 +228,7 @@ pub(super) fn rows() -> Vec<Row> {
         "RebalancePartitions" Admin.rebalance_partitions(with!(RebalancePartitionsRequest { validate_only: true })), alter;
         "DrainBroker" Admin.drain_broker(DrainBrokerRequest::default()), alter;
         "RemoveBroker" Admin.remove_broker(RemoveBrokerRequest::default()), alter;
+        "ReplaceBroker" Brokers.replace_broker(ReplaceBrokerRequest::default()), alter;
         "FinalizeUpgrade" Admin.finalize_upgrade(FinalizeUpgradeRequest::default()), alter;
         "ClusterHealth" Admin.cluster_health(ClusterHealthRequest {}), describe;
         "DescribeReplicas" Admin.describe_replicas(DescribeReplicasRequest::default()), describe;
