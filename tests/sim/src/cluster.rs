@@ -19,6 +19,7 @@ use crate::index_store::IndexStore;
 use crate::kafka;
 use crate::network::HostNetwork;
 use crate::plan::Plan;
+use crate::replacing::Approval;
 use crate::surroundings::{self, SimClock};
 use crate::trace::Trace;
 
@@ -243,7 +244,8 @@ fn config(id: u32, plan: &Plan) -> Settings {
         initial_brokers: plan.first_ids().map(initial).collect(),
         ..Config::default()
     };
-    if id > plan.brokers {
+    // A new broker with an odd id keeps the initial brokers' list, which then serves as its seeds.
+    if id > plan.brokers && id.is_multiple_of(2) {
         let seeds = std::mem::take(&mut config.initial_brokers);
         config.seeds = seeds.into_iter().map(|first| first.address).collect();
     }
@@ -270,6 +272,9 @@ fn config(id: u32, plan: &Plan) -> Settings {
         listener.advertised = Some(at(&host(id), port));
     }
     let mut settings = Settings::from(config);
+    settings.replacement.is_automatic = plan.replacement == Some(Approval::Automatic);
+    // The cluster must exist before the faults begin.
+    settings.replacement.bootstrap_wait = Some(Span::ms(0));
     // Brokers use the journal always, only while several partitions are written, or never.
     settings.journal.partitions_min = (id + plan.brokers + plan.partitions) % 3;
     if plan.kafka.is_some() {

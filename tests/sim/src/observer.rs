@@ -1,11 +1,14 @@
 //! Observes a running cluster from outside: its leaders and the durable state on its disks.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tidelog_log::disk::read_all;
 use tidelog_types::{BrokerId, Term};
 
+use crate::cluster::DATA_DIR;
 use crate::disk::TracedDisk;
 use crate::history::Shared;
 use crate::invariants::rot_is_found::Rotten;
@@ -104,9 +107,7 @@ impl Observer {
         for (leader, group, term) in elected {
             // A vote cast before a disk was wiped still counts, even if it arrived afterwards.
             let mut votes = self.votes.clone();
-            if let Some((broker, lost)) = &self.wiped {
-                votes[*broker as usize - 1].clone_from(lost);
-            }
+            votes.extend(self.wiped.iter().map(|(_, lost)| lost.clone()));
             let enough = self.plan.voters_min(&group) / 2 + 1;
             let found = leaders_have_durable_votes::check((leader, &group, term), &votes, enough);
             self.history.note("leaders_have_durable_votes", found);
@@ -139,18 +140,25 @@ impl Observer {
                 Ok(votes) => {
                     let found = votes_never_go_back::check(n as u32 + 1, &self.votes[n], &votes);
                     self.history.note("votes_never_go_back", found);
-                    let wiped =
-                        self.wiped.as_ref().is_some_and(|(broker, _)| *broker == n as u32 + 1);
-                    self.history.note(
-                        "wiped_brokers_stay_out",
-                        wiped_brokers_stay_out::check(wiped, &votes),
-                    );
+                    if self.wiped.as_ref().is_some_and(|(broker, _)| *broker == n as u32 + 1)
+                        && votes != self.votes[n]
+                    {
+                        let found =
+                            wiped_brokers_stay_out::check(&identity(&self.disks[n]), &votes);
+                        self.history.note("wiped_brokers_stay_out", found);
+                    }
                     self.votes[n] = votes;
                 }
                 Err(what) => self.history.note("votes_never_go_back", Err(what)),
             }
         }
     }
+}
+
+/// The durable identity file on `disk`, or nothing if there is none.
+fn identity(disk: &TracedDisk) -> String {
+    let file = read_all(&disk.durable(), &Path::new(DATA_DIR).join("node.toml"));
+    file.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
 }
 
 /// Parses the broker, Raft group and term from a new leader's log line.

@@ -14,6 +14,7 @@ use crate::cluster::REPLICAS;
 use crate::dice::Dice;
 use crate::faults::{Fault, Kind};
 use crate::kafka::Roles;
+use crate::replacing::{self, Approval};
 use crate::roster::Roster;
 
 /// When faults start. The cluster and the topic should exist by then.
@@ -58,6 +59,8 @@ pub(crate) struct Plan {
     pub(crate) moves: bool,
     /// The brokers that join and leave, if any.
     pub(crate) roster: Option<Roster>,
+    /// Who admits the broker that loses its disk. Without anyone, that broker never returns.
+    pub(crate) replacement: Option<Approval>,
     /// Partitions of the topic.
     pub(crate) partitions: u32,
     /// The replication factor of all topics: three, or five in some runs with five fixed brokers.
@@ -159,6 +162,7 @@ impl Plan {
             brokers,
             moves,
             roster: Roster::draw(seed, brokers, FAULTS_FROM, heal),
+            replacement: None,
             partitions: dice.within(1..5) as u32,
             replicas: REPLICAS,
             powerless: None,
@@ -208,7 +212,27 @@ impl Plan {
         if let Some(roster) = plan.roster.as_mut().filter(|_| wipes) {
             roster.loses_disk();
         }
+        let approvals = [None, Some(Approval::Automatic), Some(Approval::Operator)];
+        plan.replacement = Dice::new(seed, "replacement").pick(&approvals).filter(|_| wipes);
         plan
+    }
+
+    /// Keeps the workloads and the faults, but makes the seed's one lasting fault a wipe, after which
+    /// the broker is replaced under further faults.
+    pub(crate) fn add_replacement(&mut self) {
+        let mut dice = Dice::new(self.seed, "forced replacement");
+        let at = FAULTS_FROM + dice.ms(0..(self.heal - FAULTS_FROM).as_millis() as u64 * 3 / 4);
+        let broker = self.powerless.unwrap_or(dice.within(1..u64::from(self.brokers) + 1) as u32);
+        let wipe = Fault { broker, aim: None, ..self.fault(at, &[Kind::Wipe], &mut dice) };
+        let mut disturbances = replacing::disturbances(&wipe, &mut dice);
+        if let Some(powerless) = self.powerless {
+            disturbances.iter_mut().for_each(|fault| fault.spare_power(powerless));
+        }
+        self.faults.retain(|fault| !Kind::LASTING.contains(&fault.kind));
+        self.faults.extend(disturbances.into_iter().filter(|it| it.at < self.heal).chain([wipe]));
+        self.faults.sort_by_key(|fault| fault.at);
+        self.replacement = Some(dice.pick(&[Approval::Automatic, Approval::Operator]));
+        self.roster.iter_mut().for_each(Roster::loses_disk);
     }
 
     /// The remaining length of the producers' pause at `now`, or zero outside a pause.
@@ -243,9 +267,9 @@ impl Plan {
         voters as usize
     }
 
-    /// Whether any broker permanently loses its disk.
+    /// Whether any broker loses its disk and is not replaced.
     pub(crate) fn wipes(&self) -> bool {
-        self.faults.iter().any(|fault| fault.kind == Kind::Wipe)
+        self.replacement.is_none() && self.faults.iter().any(|fault| fault.kind == Kind::Wipe)
     }
 
     fn draw_faults(&self, dice: &mut Dice) -> Vec<Fault> {

@@ -49,6 +49,9 @@ struct Arguments {
     /// Like --only-queues, for a queue whose topic also has transactions, retention and more
     #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys"])]
     only_combined: bool,
+    /// Wipe a disk in every seed, and replace that broker under further faults
+    #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined"])]
+    replace: bool,
     /// Fail unless each workload and scenario occurs in a seed that is not void
     #[arg(long, requires = "seeds", conflicts_with_all = ["only_queues", "only_keys", "only_combined"])]
     every_workload: bool,
@@ -106,6 +109,7 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = arguments.only_queues.then_some("--only-queues");
     let flag = flag.or(arguments.only_keys.then_some("--only-keys"));
     let flag = flag.or(arguments.only_combined.then_some("--only-combined"));
+    let flag = flag.or(arguments.replace.then_some("--replace"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
     let (code, missing) = (outcome.tell(), workloads::missing(&outcome.figures()));
     if arguments.every_workload && !missing.is_empty() {
@@ -130,6 +134,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
         plan.focus_on_keys();
     } else if arguments.only_combined {
         plan.focus_on_combined();
+    } else if arguments.replace {
+        plan.add_replacement();
     }
     let history = Shared::default();
     end_at_a_panic(seed, &plan, &history, &trace, arguments.trace.clone());

@@ -21,7 +21,7 @@ use crate::recovering::WorstDay;
 use crate::torn_tail_wait::TornTailWaits;
 use crate::trace::Trace;
 use crate::workload::Stage;
-use crate::workloads;
+use crate::{replacing, workloads};
 
 /// The simulation step: how far each host advances before the next one runs and messages are
 /// delivered. Timers within a step still fire in order, to the millisecond. Halving the step would
@@ -69,6 +69,8 @@ pub(crate) struct Report {
     changes: Changes,
     to_join: usize,
     to_leave: usize,
+    /// Whether a wiped broker was admitted again.
+    has_replaced: bool,
     /// The number of unsafe recoveries from a lost majority.
     worst_days: u64,
     /// What the Kafka clients did.
@@ -127,6 +129,7 @@ impl Report {
             ("brokers to leave", self.to_leave),
             ("brokers drained", self.changes.drained.len()),
             ("brokers removed", self.changes.removed.len()),
+            ("brokers replaced", usize::from(self.has_replaced)),
             ("drains called off", self.changes.called_off as usize),
         ] {
             figures.count(what, count as u64);
@@ -168,6 +171,9 @@ impl fmt::Display for Report {
             let (joined, drained, removed) = (joined.len(), drained.len(), removed.len());
             write!(f, ", {joined} of {to_join} brokers joined, {drained} of {to_leave} drained")?;
             write!(f, " ({called_off} times called off), {removed} removed")?;
+        }
+        if self.has_replaced {
+            write!(f, ", a broker replaced")?;
         }
         if self.excused_waits > 0 {
             write!(f, ", {} Raft groups waited after a torn tail", self.excused_waits)?;
@@ -242,6 +248,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         changes: history.changes.clone(),
         to_join: plan.roster.as_ref().map_or(0, |roster| roster.joins.len()),
         to_leave: plan.roster.as_ref().map_or(0, |roster| roster.leaves.len()),
+        has_replaced: trace.look(|text| text.contains(replacing::ADMITTED)),
         worst_days: u64::from(comes),
         kafka: history.kafka.clone(),
         transactions: history.transactions.figures.clone(),
@@ -275,6 +282,9 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
         };
         if let Some(roster) = &stage.plan.roster {
             clients.spawn_local(stage.clone().change_brokers(roster.clone()));
+        }
+        if let Some(approval) = stage.plan.replacement {
+            clients.spawn_local(stage.clone().replace_wiped_broker(approval));
         }
         for number in 1..=stage.plan.producers {
             match kafka {

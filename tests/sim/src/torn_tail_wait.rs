@@ -1,6 +1,6 @@
 //! Accounts for the one outage that may outlast the healing of all faults.
 //!
-//! A wiped broker never returns, and a quarantined replica returns only once there is a leader. A
+//! A wiped disk never returns, and a quarantined replica returns only once there is a leader. A
 //! replica with a torn tail waits for such a voter until a timeout, and its Raft group has no leader
 //! meanwhile (see "Torn tails" in `docs/guarantees.md`).
 //!
@@ -103,7 +103,8 @@ impl TornTailWaits {
             }
             Event::TornTailWait { group, absent, waited } => {
                 let cannot_return = |voter: &NodeId| {
-                    self.wiped == Some(voter.broker) || self.quarantined.contains(&(*voter, group))
+                    self.wiped.is_some_and(|wiped| *voter == NodeId::new(wiped.0, 1))
+                        || self.quarantined.contains(&(*voter, group))
                 };
                 if waited <= WAIT_MAX && absent.iter().any(cannot_return) {
                     self.last_seen.insert(group, now);

@@ -8,7 +8,7 @@ use crate::recovering::WorstDay;
 /// A name, with a function that tells whether a plan has the workload.
 type Workload = (&'static str, fn(&Plan) -> bool);
 
-const ALL: [Workload; 16] = [
+const ALL: [Workload; 17] = [
     ("Consumer groups", |plan| plan.groups),
     ("Compaction", |plan| plan.views),
     ("Trims", |plan| plan.trims),
@@ -22,6 +22,7 @@ const ALL: [Workload; 16] = [
     ("Kafka transactions", |plan| plan.transactions && plan.kafka.is_some()),
     ("Reassignment", |plan| plan.moves),
     ("Membership changes", |plan| plan.roster.is_some()),
+    ("Replacement in place", |plan| plan.replacement.is_some()),
     ("Acks without fsync", |plan| plan.powerless.is_some()),
     ("Five replicas", |plan| plan.replicas == 5),
     ("Unsafe recovery", |plan| WorstDay::of(plan).is_some()),

@@ -1,14 +1,15 @@
 //! A broker that lost its disk never votes again under its old identity, because it has forgotten
-//! its earlier votes and acknowledgements.
+//! its earlier votes and acknowledgements. It may vote only as a later incarnation.
 
 use crate::votes::Votes;
 
-/// Checks that a `wiped` broker has no votes on its new disk.
-pub(crate) fn check(wiped: bool, votes: &Votes) -> Result<(), String> {
-    if wiped && !votes.is_empty() {
-        return Err(format!("a broker without its disk has voted: {votes:?}"));
+/// Checks the `votes` on the new disk of a wiped broker. `identity` is the identity file there.
+pub(crate) fn check(identity: &str, votes: &Votes) -> Result<(), String> {
+    let incarnation = identity.lines().find_map(|line| line.strip_prefix("incarnation = "));
+    if votes.is_empty() || incarnation.is_some_and(|number| number != "1") {
+        return Ok(());
     }
-    Ok(())
+    Err(format!("a broker without its disk has voted under its old identity: {votes:?}"))
 }
 
 #[cfg(test)]
@@ -22,8 +23,9 @@ mod tests {
     fn vote_of_a_broker_without_its_disk_is_found() {
         let vote = Vote { term: Term(1), node: None, committed: false };
         let votes = Votes::from([(RaftGroupId::default(), vote)]);
-        assert_eq!(check(false, &votes), Ok(()));
-        assert_eq!(check(true, &Votes::new()), Ok(()));
-        assert!(check(true, &votes).is_err());
+        assert_eq!(check("broker_id = 2\nincarnation = 2\n", &votes), Ok(()));
+        assert_eq!(check("", &Votes::new()), Ok(()));
+        assert!(check("broker_id = 2\nincarnation = 1\n", &votes).is_err());
+        assert!(check("", &votes).is_err());
     }
 }
