@@ -1,5 +1,5 @@
-# Scrapes the three brokers of deploy/docker/compose.yaml. For other deployments, list each broker's
-# advertised HTTP address (port 8071 by default).
+# Scrapes a secured cluster. List each broker's advertised HTTP address (port 8071 by default) as a
+# target.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -1,5 +1,5 @@
-# Scrapes the three local brokers of deploy/local or deploy/docker/compose.insecure.yaml, in
-# plaintext. prometheus-tls.yml does the same for a secured cluster.
+# Scrapes the three local brokers of deploy/local, in plaintext. prometheus-tls.yml does the same for
+# a secured cluster.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
