@@ -128,12 +128,12 @@ class Container:
         self._sandbox.record("Started", f"{self.name} at {self._sandbox.host.address}")
         spawn(lambda: self._probe(exited))
         code = launcher.wait()
+        self._sandbox.record("Exited", f"{self.name} with {code}")
         self.pid = None
         exited.set()
         self.started = self.ready = False
         result = {"exitCode": code, "reason": "Error" if code else "Completed"}
         self._state = {"terminated": {**since, **result, "finishedAt": timestamp()}}
-        self._sandbox.record("Exited", f"{self.name} with {code}")
         return code
 
     def _probe(self, exited: threading.Event) -> None:

@@ -1,0 +1,5 @@
+"""The scenarios. Each starts a cluster (`kube`) and follows a page of docs/deploy in it.
+
+A scenario changes the installation only by running the page's blocks (`page`). It uses other
+commands only to observe (`brokers`), to inject faults, and to set up its Kafka client (`load`).
+"""
