@@ -154,6 +154,7 @@ async fn the_controller_replaces_every_broker_in_turn_and_all_data_remains() {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_lost_disks_of_three_wait_for_an_unsafe_recovery() {
     let mut stage = automatic().await;
+    at(&stage, 1, &["topic", "create", "empty"]).succeeded();
     let (load, acks) = stage.load_at(PACE).await;
     acks_go_on(&load, 50).await;
     stage.finish(load).await;
@@ -170,7 +171,8 @@ async fn two_lost_disks_of_three_wait_for_an_unsafe_recovery() {
     assert!(!has_identity(&stage, 1) && !has_identity(&stage, 2));
 
     let recover = ["partition", "unsafe-recover", "--all", "--from", "3", "--lost", "1,2", "-y"];
-    at(&stage, 3, &recover).succeeded();
+    let report = at(&stage, 3, &recover).succeeded().stdout;
+    assert!(report.contains("empty/0\t0\t0\t-\trecovered"), "{report}");
     stage.start_all().await;
     until_healthy(&stage, 3).await;
     at(&stage, 1, &["cluster", "can-stop", "3", "--wait", "60s"]).succeeded();

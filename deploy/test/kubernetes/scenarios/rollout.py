@@ -49,7 +49,8 @@ def reinstall(stage: Stage, page: Page) -> None:
     page.follow("Uninstall", slice(1))
     check(not any(map(stage.brokers.pod, BROKERS)), "the pods are gone")
     check(all(map(stage.brokers.claim, BROKERS)), "the volumes remain")
-    stage.shell.run(page.blocks("Install")[0].splitlines()[-1])
+    install = page.blocks("Install")[0]
+    stage.shell.run(install[install.index("helm install") :])
     stage.brokers.wait_healthy(3)
     check(end_offsets(stage) == before, "a new install finds the same records")
 

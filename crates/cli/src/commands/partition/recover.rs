@@ -140,11 +140,15 @@ impl RaftGroupReport {
             (None, Some(_)) => "recovered".to_owned(),
             (None, None) => "recoverable".to_owned(),
         };
+        let last_append = match self.append_time_ms {
+            0 => "-".to_owned(),
+            ms => zone.show(Timestamp(ms)),
+        };
         vec![
             self.partition.clone(),
             self.end_offset.to_string(),
             self.high_watermark.to_string(),
-            zone.show(Timestamp(self.append_time_ms)),
+            last_append,
             state,
         ]
     }
