@@ -164,10 +164,18 @@ async fn two_lost_disks_of_three_wait_for_an_unsafe_recovery() {
     wipe(&mut stage, &[1, 2]);
     until_advised(&stage, 3, &[1, 2], "unsafe-recover --all --from 3 --dry-run").await;
     until_logged(&stage, 1, "cannot ask the controller").await;
+    let log = fs::read_to_string(stage.cluster.broker(1).log()).unwrap();
+    assert!(log.lines().all(|line| line.matches("cannot ask").count() < 3), "{log}");
     // A survivor that restarts without a quorum gives the same advice.
     stage.cluster.broker_mut(3).kill().unwrap();
     stage.cluster.broker_mut(3).start().unwrap();
     until_advised(&stage, 3, &[1, 2], "unsafe-recover --all --from 3 --dry-run").await;
+    // An empty broker's report must not hide the survivor's, whichever broker is asked first.
+    let brokers = stage.cluster.bootstrap().join(",");
+    for _ in 0..10 {
+        let report = run(&["cluster", "health", "-b", &brokers]).stdout;
+        assert!(report.contains("unsafe-recover --all --from 3"), "{report}");
+    }
     assert!(!has_identity(&stage, 1) && !has_identity(&stage, 2));
 
     let recover = ["partition", "unsafe-recover", "--all", "--from", "3", "--lost", "1,2", "-y"];

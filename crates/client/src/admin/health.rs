@@ -1,9 +1,10 @@
 //! Reports the cluster's health.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tidelog_proto::v1;
-use tidelog_types::{BrokerId, TopicPartition};
+use tidelog_types::{BrokerId, ErrorCode, TopicPartition};
 
 use super::decode::brokers;
 use super::{Admin, BrokerReplacement, admin};
@@ -199,15 +200,37 @@ impl From<v1::DeadBroker> for BrokerOutage {
 }
 
 impl Admin {
-    /// Returns the cluster's health, as seen by the first broker that responds.
+    /// Returns the cluster's health, as seen by the first broker that responds. A broker without
+    /// metadata counts only if no other responds.
     ///
     /// # Errors
     /// If no broker responds.
     pub async fn health(&self) -> Result<Health, Error> {
-        let send = |channel| async move {
-            admin(channel).cluster_health(v1::ClusterHealthRequest {}).await
+        let uninformed = Arc::new(OnceLock::new());
+        let send = |channel| {
+            let uninformed = Arc::clone(&uninformed);
+            async move {
+                let response = admin(channel).cluster_health(v1::ClusterHealthRequest {}).await?;
+                if has_metadata(response.get_ref()) {
+                    return Ok(response);
+                }
+                // Without a quorum no broker is ready, so the header cannot tell a survivor from a
+                // broker that has lost its disk. Ask the next one.
+                let health = uninformed.get_or_init(|| response.into_inner());
+                Err(v1::Error::new(ErrorCode::BrokerNotAvailable, health.summary.clone()).into())
+            }
         };
-        let response = self.cluster.request_any(self.cluster.request_timeout(), send).await?;
+        let response = match self.cluster.request_any(self.cluster.request_timeout(), send).await {
+            Err(error) if error.is_retriable() => uninformed.get().cloned().ok_or(error)?,
+            response => response?,
+        };
         Health::from_proto(ANY_BROKER, response)
     }
+}
+
+/// Whether the report comes from a broker that knows its cluster.
+fn has_metadata(health: &v1::ClusterHealthResponse) -> bool {
+    health.status() != v1::HealthStatus::Unavailable
+        || health.partitions > 0
+        || !health.dead_broker_ids.is_empty()
 }

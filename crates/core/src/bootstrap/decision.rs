@@ -116,7 +116,13 @@ fn decide_among_initial(config: &Config, answers: &BTreeMap<BrokerId, Response>)
             ));
         }
         let Some(cluster) = &answer.cluster_id else {
-            if answer.incarnation.is_some() {
+            if answer.known_brokers.contains(&me) {
+                missing.push(format!(
+                    "broker {id} at {} to regain a quorum: it knows this broker, whose disk was \
+                     wiped or is not mounted",
+                    address(id)
+                ));
+            } else if answer.incarnation.is_some() {
                 missing.push(format!("broker {id} at {} to catch up", address(id)));
             }
             continue;
@@ -247,6 +253,9 @@ pub(super) mod tests {
         let back = |id| PeerIdentity { incarnation: Some(FIRST), ..empty(id) };
         let one = vec![(2, Some(back(2))), (3, Some(empty(3)))];
         assert_eq!(decided(1, one), wait("broker 2 at h2:7171 to catch up"));
+        let survivor = PeerIdentity { known_brokers: vec![BrokerId(1)], ..back(3) };
+        let decision = decided(1, vec![(2, Some(empty(2))), (3, Some(survivor))]);
+        assert!(matches!(decision, Decision::Wait(reason) if reason.contains("disk was wiped")));
         let both = vec![(1, Some(member(1, "c", &[1]))), (3, Some(back(3)))];
         assert_eq!(decided(2, both), wait("broker 3 at h3:7171 to catch up"));
     }

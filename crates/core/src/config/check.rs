@@ -58,7 +58,15 @@ fn initial_brokers(config: &Config) -> Option<String> {
     if brokers.iter().any(|broker| broker.id.0 == 0 || broker.address.port == 0) {
         return Some("ids and ports in initial_brokers must be greater than 0".to_owned());
     }
-    None
+    // A broker outside the list joins through it, unless its id is a mistake.
+    let own = brokers.iter().find(|broker| broker.address == *config.internal_address());
+    own.filter(|_| !config.is_initial_broker()).map(|own| {
+        format!(
+            "broker_id is {}, but initial_brokers gives this broker's address to broker {}: {own}",
+            config.broker(),
+            own.id
+        )
+    })
 }
 
 fn listeners(config: &Settings) -> Option<String> {

@@ -227,7 +227,7 @@ fn check_is_controller(cluster: &Cluster) -> Result<(), Error> {
     if cluster.metadata.is_writable() {
         return Ok(());
     }
-    let message = format!("broker {} is not the metadata leader", cluster.me.broker);
+    let message = format!("broker {} is not a metadata leader with a quorum", cluster.me.broker);
     Err(Error::new(ErrorCode::NotController, message))
 }
 

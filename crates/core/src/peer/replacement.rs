@@ -41,14 +41,16 @@ impl ReplacementPeerService for ReplacementPeer {
             return Err(Error::new(ErrorCode::InconsistentClusterId, message).into());
         }
         let no_controller = |reason: String| Error::new(ErrorCode::NotController, reason);
-        let controller = cluster.controller().filter(|node| request.forward && *node != cluster.me);
-        let response = match controller {
-            None => replacement::request(&self.0, &cluster, &request).await?,
-            Some(controller) => {
-                let request = RequestReplacementRequest { forward: false, ..request };
-                let response = cluster.forward(controller.broker, &request, REQUEST_TIMEOUT).await;
-                response.map_err(|err| err.or_else(no_controller))?
-            }
+        // The last known controller may be the lost disk of the very broker that is asking.
+        let controller = cluster.controller().filter(|node| cluster.node.live().contains(node));
+        let controller = controller
+            .ok_or_else(|| no_controller("the metadata Raft group has no leader".to_owned()))?;
+        let response = if request.forward && controller != cluster.me {
+            let request = RequestReplacementRequest { forward: false, ..request };
+            let response = cluster.forward(controller.broker, &request, REQUEST_TIMEOUT).await;
+            response.map_err(|err| err.or_else(no_controller))?
+        } else {
+            replacement::request(&self.0, &cluster, &request).await?
         };
         Ok(Response::new(response))
     }
