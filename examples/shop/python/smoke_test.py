@@ -12,8 +12,9 @@ import time
 import uuid
 from pathlib import Path
 
+import grpc
 import tidelog_events
-from tidelog.v1 import admin_pb2, admin_pb2_grpc
+from tidelog.v1 import admin_pb2, admin_pb2_grpc, group_pb2, group_pb2_grpc
 
 ORDERS, PRODUCTS, WITHIN_S = 60, 3, 60
 HERE = Path(__file__).parent
@@ -60,6 +61,21 @@ def wait_for(journal, count):
         time.sleep(0.05)
 
 
+def wait_for_members(brokers, group, count, known=frozenset()):
+    """Returns the ids of `count` new members. A service handles SIGTERM only once it has started."""
+    deadline = time.monotonic() + WITHIN_S
+    request = group_pb2.DescribeGroupRequest(group_id=group)
+    with tidelog_events.connect(brokers[-1]) as channel:
+        while True:
+            with contextlib.suppress(grpc.RpcError):
+                members = group_pb2_grpc.GroupServiceStub(channel).DescribeGroup(request, timeout=5).members
+                new = {member.member_id for member in members} - known
+                if len(new) >= count:
+                    return new
+            assert time.monotonic() < deadline, f"fewer than {count} members joined {group}"
+            time.sleep(0.05)
+
+
 def main():
     brokers = sys.argv[1].split(",")
     topic = f"order_events-{uuid.uuid4()}"
@@ -72,6 +88,7 @@ def main():
         common = ["--bootstrap", sys.argv[1], "--topic", topic]
         consumer = [*common, "--group", topic, "--journal", inventory]
         members = [start("inventory", *consumer) for _ in range(2)]
+        first = wait_for_members(brokers, topic, 2)
         amount = ["--orders", str(ORDERS), "--products", str(PRODUCTS), "--pause", "0.02"]
         order = start("order", *common, "--journal", orders, *amount)
         wait_for(inventory, ORDERS // 3)
@@ -80,6 +97,7 @@ def main():
         created, _ = order.communicate(timeout=WITHIN_S)
         assert order.returncode == 0, order.returncode
         wait_for(inventory, ORDERS)
+        wait_for_members(brokers, topic, 1, first)
         for member in members[1:]:
             member.terminate()
         printed = "".join(member.communicate(timeout=WITHIN_S)[0] for member in members)
