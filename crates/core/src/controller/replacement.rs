@@ -4,7 +4,7 @@
 //! operator approves, or by itself with `replicas.auto_replace`. The new incarnation is a new Raft
 //! node, so each leader adds it as a learner and then swaps it for the old voter, as in any move.
 //!
-//! Admission makes the old disk useless for good. So the controller first checks that the old
+//! After admission, the old disk can never rejoin. So the controller first checks that the old
 //! incarnation is not running, and that every Raft group of the broker has a quorum without it.
 
 use std::collections::BTreeMap;

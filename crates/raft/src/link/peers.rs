@@ -182,7 +182,7 @@ impl Peers {
         }
     }
 
-    /// Whether `node` has lost its disk for good, because its broker has a later incarnation.
+    /// Whether `node` was replaced by a later incarnation of its broker.
     pub(crate) fn is_replaced(&self, node: NodeId) -> bool {
         self.known.locked().is_replaced(node)
     }

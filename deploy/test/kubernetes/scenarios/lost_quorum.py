@@ -47,7 +47,7 @@ def lost_quorum(stage: Stage) -> None:
 
 
 def recovery(stage: Stage) -> None:
-    """Lose two of three volumes for good, and recover from the survivor."""
+    """Lose two of three volumes permanently, and recover from the survivor."""
     brokers = stage.brokers
     page, load = helm.install(stage)
     # An unsafe recovery loses the records that the survivor lacks, so let it receive them all.

@@ -23,7 +23,8 @@ use crate::terminal::{Exit, Failure, Globals, Page, parse_duration};
 
 /// The pause between two checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a broker must be starting, or a name be unknown, before the command relies on it.
+/// The command stops waiting once the broker has been starting for this long, or the name in
+/// `--while-resolves` has not resolved for this long.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a DNS lookup may delay the next check.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -96,7 +97,7 @@ async fn wait(globals: &Globals, args: &PreStopArgs) -> Result<String, Failure> 
     }
 }
 
-/// Connects anew, because only the first request of a client is certain to reach the local broker.
+/// Reconnects, because only the first request of a client is certain to reach the local broker.
 /// Later ones may fail over to another broker, whose state says nothing about this one.
 async fn check(globals: &Globals, broker: BrokerId) -> Verdict {
     match connect(globals).await {

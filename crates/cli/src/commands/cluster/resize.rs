@@ -254,7 +254,7 @@ fn is_fatal(failure: &Failure) -> bool {
         || failure.exit_code() == ExitCode::from(Exit::Usage)
 }
 
-/// Repeats `attempt` until it succeeds or fails for good, and prints each new reason to wait.
+/// Repeats `attempt` until it succeeds or fails permanently, and prints each new reason to wait.
 async fn retry<T>(
     deadline: Option<Instant>,
     mut attempt: impl AsyncFnMut() -> Result<T, Setback>,

@@ -281,8 +281,8 @@ impl Node {
     /// log. Returns `None` if no voter's log is ahead of it.
     ///
     /// # Errors
-    /// A voter that was neither declared lost nor replaced is unreachable, or enough replicas are online to elect a
-    /// leader.
+    /// A voter that was neither declared lost nor replaced is unreachable, or enough replicas are
+    /// online to elect a leader.
     async fn find_best_log(
         &self,
         group: RaftGroupId,
