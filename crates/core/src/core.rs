@@ -146,9 +146,7 @@ impl Core {
         match &*self.phase.borrow() {
             Phase::Running(cluster) => Ok(Arc::clone(cluster)),
             Phase::Waiting(_) if self.identity.is_some() => Err(self.unavailable("starting")),
-            Phase::Waiting(reason) if self.handshake.wiped_from().is_some() => {
-                Err(self.unavailable(&format!("waiting for {reason}")))
-            }
+            Phase::Wiped(reason) => Err(self.unavailable(&format!("waiting for {reason}"))),
             Phase::Waiting(reason) => Err(Error::new(
                 ErrorCode::ClusterNotFormed,
                 format!("broker {} is waiting for {reason}", self.config.broker().0),

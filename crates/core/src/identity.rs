@@ -25,6 +25,10 @@ use tidelog_types::{BrokerId, Incarnation, NodeId};
 /// The newest format that this build reads and writes.
 pub(crate) const FORMAT: u32 = 1;
 
+/// The incarnation that every broker begins with. It increases each time the broker rejoins with an
+/// empty data directory.
+pub(crate) const FIRST_INCARNATION: Incarnation = Incarnation(1);
+
 const FILE: &str = "node.toml";
 
 /// The file that holds a joining broker's random token until the cluster has assigned it an id. The

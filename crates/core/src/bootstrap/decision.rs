@@ -178,7 +178,7 @@ pub(super) mod tests {
     use tidelog_types::{FeatureLevels, NodeId};
 
     use super::*;
-    use crate::bootstrap::formation::FIRST;
+    use crate::identity::FIRST_INCARNATION;
 
     pub(in crate::bootstrap) fn config(me: u32) -> Config {
         let broker = |id: u32| format!("{id}@h{id}:7171").parse().unwrap();
@@ -250,7 +250,7 @@ pub(super) mod tests {
     /// respond before they have loaded their metadata. It must not form a second cluster.
     #[test]
     fn waits_for_restarted_brokers_to_catch_up() {
-        let back = |id| PeerIdentity { incarnation: Some(FIRST), ..empty(id) };
+        let back = |id| PeerIdentity { incarnation: Some(FIRST_INCARNATION), ..empty(id) };
         let one = vec![(2, Some(back(2))), (3, Some(empty(3)))];
         assert_eq!(decided(1, one), wait("broker 2 at h2:7171 to catch up"));
         let survivor = PeerIdentity { known_brokers: vec![BrokerId(1)], ..back(3) };
@@ -277,7 +277,7 @@ pub(super) mod tests {
         };
         assert_eq!(beside(Ok(empty(4))), Decision::Form);
         assert_eq!(beside(Ok(member(4, "c", &[1, 2, 3, 4]))), Decision::Wiped("c".to_owned()));
-        let restarted = PeerIdentity { incarnation: Some(FIRST), ..empty(4) };
+        let restarted = PeerIdentity { incarnation: Some(FIRST_INCARNATION), ..empty(4) };
         for fourth in [Ok(restarted), Err("refused".to_owned())] {
             assert!(matches!(beside(fourth), Decision::Wait(reason) if reason.contains("h4:7171")));
         }

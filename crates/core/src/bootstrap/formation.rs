@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use tidelog_raft::PeerIdentity;
 use tidelog_state::metadata::ClusterId;
-use tidelog_types::{Incarnation, NodeId};
+use tidelog_types::NodeId;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -28,7 +28,7 @@ use super::levels::check_feature_level;
 use super::{join, replacement};
 use crate::config::{Config, InitialBroker, Settings};
 use crate::environment::Environment;
-use crate::identity::{self, Identity, IdentityError};
+use crate::identity::{self, FIRST_INCARNATION, Identity, IdentityError};
 use crate::startup_error::FormationError;
 
 /// The interval between rounds of handshakes.
@@ -40,10 +40,6 @@ const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a waiting broker logs what it is waiting for.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The incarnation that initial brokers begin with. A broker's incarnation increases each time it
-/// rejoins with an empty data directory.
-pub(super) const FIRST: Incarnation = Incarnation(1);
 
 /// The result of bootstrap: this broker's persisted identity.
 #[derive(Debug)]
@@ -57,7 +53,7 @@ pub(crate) struct Bootstrapped {
 
 impl Bootstrapped {
     fn new(config: &Config, identity: Identity, responses: &Responses) -> Self {
-        let first = |one: &InitialBroker| NodeId { broker: one.id, incarnation: FIRST };
+        let first = |one: &InitialBroker| NodeId { broker: one.id, incarnation: FIRST_INCARNATION };
         let initial = config.initial_brokers.iter();
         let initialize = identity.forming.then(|| initial.clone().map(first).collect());
         let mut peers = responses.nodes(config);
@@ -71,7 +67,7 @@ impl Bootstrapped {
 /// Whether this is one of the Raft nodes that the cluster was formed with. The controller has
 /// admitted every other node.
 pub(super) fn is_founder(config: &Config, identity: &Identity) -> bool {
-    config.is_initial_broker() && identity.node().incarnation == FIRST
+    config.is_initial_broker() && identity.node().incarnation == FIRST_INCARNATION
 }
 
 /// Determines this broker's identity, retrying forever. Calls `waiting` with what it is waiting
@@ -97,7 +93,7 @@ pub(crate) async fn bootstrap(
             None if config.is_initial_broker() => decide(config, &responses),
             None => join::join(config, env, handshake, &responses, token).await,
         };
-        let node = NodeId { broker: config.broker(), incarnation: FIRST };
+        let node = NodeId { broker: config.broker(), incarnation: FIRST_INCARNATION };
         let identity = match decision {
             Decision::Refuse(reason) => return Err(FormationError::Refused(reason)),
             Decision::Admitted(identity) => identity,

@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::config::{Config, HostPort};
 use crate::endpoint::ListenerId;
 use crate::environment::Environment;
-use crate::identity::Identity;
+use crate::identity::{FIRST_INCARNATION, Identity};
 
 /// The delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -180,7 +180,7 @@ async fn form(
     let Ok(TopicId(id)) = cluster.id.parse() else { return Ok(()) };
     let spec = |one: &crate::config::InitialBroker| BrokerSpec {
         id: one.id,
-        incarnation: Incarnation(1),
+        incarnation: FIRST_INCARNATION,
         rack: None,
         addresses: Vec::new(),
         software: None,

@@ -61,7 +61,10 @@ impl Core {
 async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(), RunError> {
     let handshake = Arc::clone(&core.handshake);
     let waiting = |reason: &str| {
-        core.phase.send_replace(Phase::Waiting(reason.into()));
+        core.phase.send_replace(match handshake.wiped_from() {
+            Some(_) => Phase::Wiped(reason.into()),
+            None => Phase::Waiting(reason.into()),
+        });
     };
     let Bootstrapped { identity, initialize, peers } =
         bootstrap(&core.config, &core.env, core.identity.clone(), &handshake, waiting).await?;

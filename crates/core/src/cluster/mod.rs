@@ -29,7 +29,7 @@ use std::time::Duration;
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{Leadership, Metadata, Node, PeerStatus};
 use tidelog_state::metadata::{Broker, Machine, Software};
-use tidelog_types::{BrokerId, ErrorCode, Incarnation, NodeId, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{BrokerId, ErrorCode, NodeId, PartitionId, RaftGroupId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 
@@ -42,7 +42,7 @@ pub(crate) use self::propose::{rejected, unexpected};
 use self::view::View;
 use crate::Core;
 use crate::endpoint::{Endpoint, ListenerId};
-use crate::identity::Identity;
+use crate::identity::{FIRST_INCARNATION, Identity};
 
 /// The timeout for refreshing the metadata, such as before reporting that a topic does not exist.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,6 +52,9 @@ pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum Phase {
     /// The broker has no cluster yet. The text says what it is waiting for.
     Waiting(Arc<str>),
+    /// A cluster knows the broker, but its data directory is empty. The text says what it is
+    /// waiting for.
+    Wiped(Arc<str>),
     /// The broker is part of a cluster.
     Running(Arc<Cluster>),
 }
@@ -166,7 +169,7 @@ impl Cluster {
     /// broker replays the metadata from the start, and must not describe that old state to clients.
     pub(crate) fn precedes_own_admission(&self) -> bool {
         let known = self.machine.borrow().broker(self.me.broker).map(Broker::node);
-        self.me.incarnation > Incarnation(1) && known != Some(self.me)
+        self.me.incarnation > FIRST_INCARNATION && known != Some(self.me)
     }
 
     /// The leader of the metadata Raft group.

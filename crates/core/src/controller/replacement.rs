@@ -22,6 +22,7 @@ use tracing::{info, warn};
 use crate::cluster::Cluster;
 use crate::cluster::propose::execute;
 use crate::endpoint::Endpoint;
+use crate::identity::FIRST_INCARNATION;
 use crate::replicas::quorums;
 use crate::request::unknown_broker;
 use crate::{Core, invalid};
@@ -142,7 +143,8 @@ pub(crate) async fn approve(
 
 /// The broker's incarnation, if it runs and is not the first.
 fn running_replacement(cluster: &Cluster, broker: &Broker) -> Option<Incarnation> {
-    Some(broker.incarnation).filter(|number| *number > Incarnation(1) && is_live(cluster, broker))
+    Some(broker.incarnation)
+        .filter(|number| *number > FIRST_INCARNATION && is_live(cluster, broker))
 }
 
 async fn admit(
@@ -251,7 +253,7 @@ fn check_not_running(cluster: &Cluster, broker: &Broker) -> Result<(), Error> {
 /// starts during a replacement would otherwise wait for that report forever.
 pub(super) async fn forget_old_replicas(cluster: &Cluster) {
     let machine = cluster.machine();
-    if machine.brokers().all(|broker| broker.incarnation == Incarnation(1)) {
+    if machine.brokers().all(|broker| broker.incarnation == FIRST_INCARNATION) {
         return;
     }
     let mut released: BTreeMap<NodeId, Vec<RaftGroupId>> = BTreeMap::new();

@@ -50,7 +50,7 @@ pub(super) async fn show(page: &mut Page, cluster: &Cluster) {
             led += 1;
             let partition = machine.partition(replica.group);
             under += u64::from(partition.is_some_and(|partition| {
-                is_under_replicated(cluster, &live, replica.group, partition)
+                is_under_replicated(cluster, &machine, &live, replica.group, partition)
             }));
         }
         let Some(partition) = replica.partition() else { continue };

@@ -7,7 +7,7 @@ use tidelog_proto::v1::{
     AwaitedBroker, ClusterHealthRequest, ClusterHealthResponse, Error, HealthStatus, OneWayLink,
     TopicPartition,
 };
-use tidelog_state::metadata::Partition;
+use tidelog_state::metadata::{Machine, Partition};
 use tidelog_types::{BrokerId, NodeId, PartitionId, RaftGroupId};
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -63,7 +63,7 @@ impl Session {
             ..ClusterHealthResponse::default()
         };
         Ok(match phase {
-            Phase::Waiting(reason) if self.core.handshake.wiped_from().is_some() => {
+            Phase::Wiped(reason) => {
                 unavailable(format!("broker {broker_id} is waiting for {reason}"))
             }
             Phase::Waiting(reason) => unavailable(format!(
@@ -144,7 +144,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
             if problems.offline.contains(&group) {
                 leaderless.add(topic.name.as_str(), number);
             }
-            if is_under_replicated(cluster, &live, group, partition) {
+            if is_under_replicated(cluster, &machine, &live, group, partition) {
                 under.add(topic.name.as_str(), number);
             }
         }
@@ -247,11 +247,11 @@ fn summarize_waits(awaited: &[AwaitedBroker]) -> String {
 /// replica is out of service, or a follower lags too far. Only the partition's leader can detect lag.
 pub(crate) fn is_under_replicated(
     cluster: &Cluster,
+    machine: &Machine,
     live: &BTreeSet<BrokerId>,
     group: RaftGroupId,
     partition: &Partition,
 ) -> bool {
-    let machine = cluster.machine();
     let is_lost = |node: &NodeId| machine.has_removed(*node);
     if partition.replicas.iter().any(|id| !live.contains(id))
         || partition.voters.iter().any(is_lost)

@@ -6,12 +6,13 @@ use tidelog_proto::v1::{
     ClusterHealthResponse, Error, HealthStatus, ReplaceBrokerRequest, ReplaceBrokerResponse,
 };
 use tidelog_state::metadata::{Broker, Machine, Partition};
-use tidelog_types::{BrokerId, ErrorCode, Incarnation, NodeId, RaftGroupId};
+use tidelog_types::{BrokerId, ErrorCode, NodeId, RaftGroupId};
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::cluster::route::{LeaderCall, Policy, Repeat};
 use crate::controller::replacement::{self, LostPartitions};
+use crate::identity::FIRST_INCARNATION;
 use crate::request::admin_deadline;
 use crate::{Core, Session};
 
@@ -98,7 +99,7 @@ fn advice_while_waiting(
     let next = if health.controller_id.is_none() {
         format!(
             "it cannot be replaced without a quorum. Start the brokers that are down, or restore a \
-             lost disk. If a majority of the disks is gone for good, preview the recovery with \
+             lost disk. If a majority of the disks is permanently lost, preview the recovery with \
              `tidelog partition unsafe-recover --all --from {} --dry-run`",
             cluster.me.broker
         )
@@ -116,7 +117,7 @@ fn advice_while_waiting(
 /// The number of Raft groups in which the current incarnation of `broker` has yet to take the place
 /// of an earlier one.
 fn count_refilling(cluster: &Cluster, machine: &Machine, broker: &Broker) -> u32 {
-    if broker.incarnation == Incarnation(1) {
+    if broker.incarnation == FIRST_INCARNATION {
         return 0;
     }
     let is_old = |node: &NodeId| node.broker == broker.id && *node != broker.node();

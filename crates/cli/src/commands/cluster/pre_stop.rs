@@ -25,7 +25,7 @@ use crate::terminal::{Exit, Failure, Globals, Page, parse_duration};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The command stops waiting once the broker has been starting for this long, or the name in
 /// `--while-resolves` has not resolved for this long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STREAK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a DNS lookup may delay the next check.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -157,10 +157,10 @@ fn is_no_name(err: &io::Error) -> bool {
 struct Streak(Option<Instant>);
 
 impl Streak {
-    /// Records a check, and returns whether the condition has held for [`PATIENCE`].
+    /// Records a check, and returns whether the condition has held for [`STREAK_TIMEOUT`].
     fn lasts(&mut self, holds: bool) -> bool {
         self.0 = holds.then(|| self.0.unwrap_or_else(Instant::now));
-        self.0.is_some_and(|since| since.elapsed() >= PATIENCE)
+        self.0.is_some_and(|since| since.elapsed() >= STREAK_TIMEOUT)
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn one_check_that_fails_ends_a_streak() {
-        let mut streak = Streak(Instant::now().checked_sub(PATIENCE));
+        let mut streak = Streak(Instant::now().checked_sub(STREAK_TIMEOUT));
         assert!(streak.lasts(true));
         assert!(!streak.lasts(false));
         assert!(!streak.lasts(true));

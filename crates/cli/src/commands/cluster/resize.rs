@@ -70,8 +70,8 @@ pub(super) async fn run(globals: &Globals, args: &ResizeArgs) -> Result<ExitCode
     let mut resized = Resized { dry_run: args.dry_run, ..Resized::default() };
     let deadline = args.wait.map(|wait| Instant::now() + wait);
     // A cluster that is about to grow may still be forming.
-    let is_patient = args.only == Some(Part::Grow) && !args.dry_run && !args.if_reachable;
-    let described = match is_patient {
+    let waits_for_cluster = args.only == Some(Part::Grow) && !args.dry_run && !args.if_reachable;
+    let described = match waits_for_cluster {
         true => {
             retry(deadline, async || describe(globals).await.map_err(Setback::unless_fatal)).await
         }

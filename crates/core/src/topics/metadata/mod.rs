@@ -31,7 +31,7 @@ impl Session {
         let phase = self.core.phase.borrow().clone();
         let cluster = match phase {
             Phase::Running(cluster) => cluster,
-            Phase::Waiting(reason) => {
+            Phase::Waiting(reason) | Phase::Wiped(reason) => {
                 response.waiting_for = reason.to_string();
                 return Ok(response);
             }
