@@ -106,8 +106,10 @@ impl Observer {
         }
         for (leader, group, term) in elected {
             // A vote cast before a disk was wiped still counts, even if it arrived afterwards.
-            let mut votes = self.votes.clone();
-            votes.extend(self.wiped.iter().map(|(_, lost)| lost.clone()));
+            let mut votes: Vec<_> = self.votes.iter().map(|disk| vec![disk]).collect();
+            if let Some((broker, lost)) = &self.wiped {
+                votes[*broker as usize - 1].push(lost);
+            }
             let enough = self.plan.voters_min(&group) / 2 + 1;
             let found = leaders_have_durable_votes::check((leader, &group, term), &votes, enough);
             self.history.note("leaders_have_durable_votes", found);
