@@ -131,6 +131,12 @@ async fn the_controller_replaces_every_broker_in_turn_and_all_data_remains() {
         .succeeded();
     at(&stage, 1, &["queue", "create", "jobs"]).succeeded();
     at(&stage, 1, &["queue", "send", "jobs", "work"]).succeeded();
+    let export = |stage: &Stage, name: &str| {
+        let file = stage.dir().join(name).display().to_string();
+        at(stage, 1, &["topic", "export", "state", "--to", &file, "--groups"]).succeeded();
+        file
+    };
+    let before = export(&stage, "before.jsonl");
 
     for id in [1, 2, 3] {
         acks_go_on(&load, 20).await;
@@ -143,6 +149,11 @@ async fn the_controller_replaces_every_broker_in_turn_and_all_data_remains() {
 
     let state = at(&stage, 1, &["consume", "state", "--from", "earliest", "-n", "1"]).succeeded();
     assert!(state.stdout.contains("kept"), "{}", state.stdout);
+    for (file, copy) in [(before, "before"), (export(&stage, "after.jsonl"), "after")] {
+        at(&stage, 2, &["topic", "import", &file, "--into", copy]).succeeded();
+        let read = at(&stage, 3, &["consume", copy, "--until", "end"]).succeeded();
+        assert_eq!(read.stdout, "kept\n", "the backup from {copy} the replacements");
+    }
     produce(&stage, "state", "unread");
     let unread = at(&stage, 1, &["consume", "state", "-g", "readers", "-n", "1"]).succeeded();
     assert_eq!(unread.stdout, "unread\n", "the group resumes at its committed offset");

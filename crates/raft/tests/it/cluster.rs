@@ -56,6 +56,8 @@ pub(crate) struct Cluster {
     pub(crate) group: RaftGroupId,
     initial_voters: BTreeSet<NodeId>,
     addresses: BTreeMap<NodeId, SocketAddr>,
+    /// Nodes that start from now on know only the next incarnation of these nodes.
+    pub(crate) replaced: BTreeSet<NodeId>,
     pub(crate) running: BTreeMap<NodeId, Running>,
     pub(crate) worlds: BTreeMap<NodeId, World>,
     /// Listeners of nodes that were not started yet.
@@ -261,6 +263,7 @@ impl Cluster {
             group,
             initial_voters,
             addresses,
+            replaced: BTreeSet::new(),
             running,
             worlds,
             reserved,
@@ -444,8 +447,11 @@ impl Cluster {
                 .await
                 .unwrap();
         });
-        let addresses = self.addresses.iter().map(|(node, at)| (*node, at.to_string())).collect();
-        node.set_addresses(addresses);
+        let current = |node: &NodeId| {
+            NodeId::new(node.broker.0, node.incarnation.0 + u32::from(self.replaced.contains(node)))
+        };
+        let addresses = self.addresses.iter().map(|(node, at)| (current(node), at.to_string()));
+        node.set_addresses(addresses.collect());
         (node, server)
     }
 

@@ -16,6 +16,7 @@ mod quorums;
 mod reconfigure;
 mod recycling;
 mod repair;
+mod replaced;
 mod slow_connections;
 mod stale_acks;
 mod throttling;

@@ -130,6 +130,23 @@ async fn a_new_voter_is_asked_for_its_log_after_a_power_loss() {
     }
 }
 
+/// The replaced voter will never report its log, so the others must not wait for it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_voter_is_not_asked_for_its_log_after_a_power_loss() {
+    let mut cluster = Cluster::replicated().await;
+    let last = runs_ahead(&cluster).await;
+    let mut ids = cluster.ids();
+    until("all disks have followed", || ids.iter().all(|id| is_synced(&cluster, *id, last - 1)))
+        .await;
+    for id in &ids {
+        cluster.cut_power(*id).await;
+    }
+    cluster.replaced.extend(ids.pop_last());
+    cluster.restart_powerless(&ids).await;
+    produce(&cluster, last..last + 2).await;
+    all_hold(&cluster, last + 2).await;
+}
+
 /// Two machines never return from the power loss. The third one's records must still be
 /// recoverable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

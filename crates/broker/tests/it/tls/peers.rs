@@ -8,9 +8,10 @@ use tidelog_broker::config::TlsMode;
 use tidelog_proto::v1::admin_service_client::AdminServiceClient;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient;
 use tidelog_proto::v1::raft_service_client::RaftServiceClient;
+use tidelog_proto::v1::replacement_peer_service_client::ReplacementPeerServiceClient;
 use tidelog_proto::v1::{
     ClusterHealthRequest, DescribeClusterRequest, DrainBrokerRequest, ExchangeRequest,
-    IntroduceRequest, RemoveBrokerRequest, StreamHello, SurveyRequest,
+    IntroduceRequest, RemoveBrokerRequest, RequestReplacementRequest, StreamHello, SurveyRequest,
 };
 use tidelog_types::NodeId;
 use tokio::time::timeout;
@@ -59,6 +60,13 @@ async fn broker_cannot_use_the_certificate_of_another() {
     assert_denied(
         raft.exchange(iter([ExchangeRequest { hello, requests: vec![] }])).await,
         expected,
+    );
+
+    let mut replacements = ReplacementPeerServiceClient::new(secured.peer_channel(1, "broker2"));
+    let request = RequestReplacementRequest { broker_id: 3, forward: true, ..Default::default() };
+    assert_denied(
+        replacements.request_replacement(request).await,
+        "names broker 2, so it can replace only that broker",
     );
 
     let config = Config { broker_id: Some(4), ..joining(&secured, "data4").await };
