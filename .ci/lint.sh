@@ -19,7 +19,9 @@ if ((${#python[@]})); then
     "$TARGET/lint/bin/ruff" format --no-cache --check "${python[@]}"
     mapfile -t sources < <(printf '%s\n' "${python[@]}" | grep -vE '(^|/)tests/|_test\.py$')
     if ((${#sources[@]})); then
-        "$TARGET/lint/bin/mypy" --strict --scripts-are-modules --cache-dir "$TARGET/lint/mypy" "${sources[@]}"
+        # The benchmark harness has typed modules that import the untyped ones in .ci/unlinted.
+        "$TARGET/lint/bin/mypy" --strict --scripts-are-modules --cache-dir "$TARGET/lint/mypy" \
+            --follow-imports silent --untyped-calls-exclude tidebench "${sources[@]}"
     fi
 fi
 

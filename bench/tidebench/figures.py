@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from .workloads import WORKLOADS
 
-MORE_IS_BETTER = ("records/s", "MB/s")
+MORE_IS_BETTER = ("records/s", "MB/s", "commits/s")
 
 
 @dataclass(frozen=True)
@@ -53,12 +53,17 @@ MEASURES = (
     Measure("disk", "mb_per_s", "written and synced", "MB/s", 0),
 )
 for _name, _workload in WORKLOADS.items():
-    if _workload.rate:
+    if _workload.rate or _workload.is_transactional:
         MEASURES += (Measure(_name, "p50_ms", "p50", "ms", 1, True),
                      Measure(_name, "p99_ms", "p99", "ms", 1, True))
+    if _workload.is_transactional:
+        MEASURES += (Measure(_name, "records_per_s", "committed transactions", "commits/s"),
+                     Measure(_name, "cpu_us", "CPU of all brokers per transaction", "µs"))
+        continue
     MEASURES += (
         Measure(_name, "records_per_s", "acked records", "records/s"),
         Measure(_name, "cpu_us", "CPU of all brokers per record", "µs", 1),
+        Measure(_name, "client_cpu_us", "CPU of the load per record", "µs", 1),
         Measure(_name, "rss_mib", "memory of a broker", "MiB"),
         Measure(_name, "elections", "elections", "count"),
     )

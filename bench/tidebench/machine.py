@@ -56,12 +56,12 @@ def filesystem(path):
     return found[1]
 
 
-def check_disk(data, seconds):
+def check_disk(data, seconds, bytes_per_s):
     """Refuses a place in memory, and one with too little room."""
     if filesystem(data) in NO_DISK:
         raise Failed(f"{data} is in memory, where an fsync costs nothing: choose --data on a disk")
-    # 200 MB/s at three replicas, and what is written to warm up.
-    needed = int(seconds * 0.6e9 + 6e9)
+    # The constant covers the warm-up.
+    needed = int(seconds * bytes_per_s + 6e9)
     free = shutil.disk_usage(data).free
     if free < needed:
         raise Failed(f"{data} has {free / 1e9:.0f} GB free, a run may need {needed / 1e9:.0f}")

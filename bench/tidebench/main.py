@@ -36,6 +36,7 @@ def main(words):
         say(f"bench/run: {failure}")
         code = FAILED
     finally:
+        session.stop_kept()
         session.save()
         shutil.rmtree(data, ignore_errors=True)
     if not session.runs:

@@ -5,25 +5,24 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 
 from . import machine
 from .figures import GROUPS, MEASURES
+from .measuring import Figures, warm_for, written_bytes_per_s
 from .peers import contenders, reference
-from .peers.base import Missing, check_verified
-from .processes import Failed, cpu_seconds
+from .peers.base import Missing
+from .processes import Failed
 from .report import write
 from .stats import summarize
-from .workloads import WORKLOADS, Workload
+from .warmup import WarmUp
+from .workloads import WORKLOADS
 
-# Who reaches less of the rate that it was sent has latencies that say how far behind it was.
-KEPT_UP = 0.95
-# The last acks of who has kept up may come so late.
-LATE_S = 0.5
 # A longer log says the same again and again.
 LOG_BYTES_MAX = 10 << 20
 # Figures that one stall of the machine would make something else.
 DELICATE = ("latency", "failover", "partitions", *WORKLOADS)
+# Figures that need a new cluster, because they restart brokers or read the memory of idle ones.
+FRESH = ("failover", "partitions")
 FAILURES = (Failed, Missing, OSError, subprocess.SubprocessError, KeyError, ValueError)
 
 
@@ -42,12 +41,14 @@ class Session:
         self.started = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
         self.contenders = contenders(options.only, options)
         self.described = {}
+        # The clusters that stay up between turns, each with its warm-up, by contender.
+        self.kept = {}
         self.runs = []
         self.failures = []
 
     def prepare(self):
         """Fetches what every contender needs; who cannot be had is left out."""
-        machine.check_disk(self.data, self.options.seconds)
+        machine.check_disk(self.data, self.options.seconds, written_bytes_per_s(self.options))
         there = []
         for contender in self.contenders:
             try:
@@ -81,7 +82,7 @@ class Session:
         return self.options.repeat_partitions if many else self.options.repeat
 
     def turn(self, repetition, contender, figures):
-        """One contender's turn: figures on one new cluster, gone afterwards."""
+        """One contender's turn: figures on its kept cluster, or on a new one."""
         place = self.data / f"{contender.name}-{repetition}-{figures[0]}"
         place.mkdir()
         try:
@@ -91,6 +92,8 @@ class Session:
                           lambda: contender.failover(place, self.options.rounds))
             elif figures == ["disk"]:
                 self.note(repetition, contender, "disk", lambda: contender.measure_disk(place))
+            elif contender.keeps_cluster and figures[0] not in FRESH:
+                self.on_kept_cluster(repetition, contender, figures)
             else:
                 self.on_cluster(repetition, contender, figures, place)
         except FAILURES as failure:
@@ -111,6 +114,33 @@ class Session:
                 self.note(repetition, contender, figure, taken.method(figure))
         finally:
             cluster.stop()
+
+    def on_kept_cluster(self, repetition: int, contender, figures: list[str]) -> None:
+        """Takes figures on the contender's kept cluster, which is first warmed up for each."""
+        if contender.name not in self.kept:
+            place = self.data / contender.name
+            place.mkdir(exist_ok=True)
+            self.kept[contender.name] = (contender.start(place), WarmUp())
+        cluster, warm_up = self.kept[contender.name]
+        self.described[contender.name].update(
+            settings=cluster.settings, warm_up_cpu_us=warm_up.costs)
+        taken = Figures(self.options, cluster)
+        try:
+            for figure in figures:
+                if not warm_for(figure, self.options, cluster, warm_up):
+                    self.fail(contender, figure, repetition,
+                              "the CPU time per record was still falling after the warm-up")
+            for figure in figures:
+                self.note(repetition, contender, figure, taken.method(figure))
+        finally:
+            cluster.clean()
+
+    def stop_kept(self) -> None:
+        """Stops the kept clusters."""
+        for name, (cluster, _) in self.kept.items():
+            cluster.stop()
+            keep_logs(self.data / name, self.options.out / "logs" / name)
+        self.kept.clear()
 
     def note(self, repetition, contender, figure, measure):
         """Takes one figure and keeps it, or why it could not be taken."""
@@ -164,88 +194,12 @@ class Session:
         }
 
 
-class Figures:
-    """The figures that are taken on one cluster."""
-
-    def __init__(self, options, cluster):
-        self.options = options
-        self.cluster = cluster
-        self.produced = None
-
-    def method(self, figure: str) -> Callable[[], dict]:
-        """The function that measures `figure`."""
-        if figure in WORKLOADS:
-            return lambda: self.workload(WORKLOADS[figure])
-        return getattr(self, figure)
-
-    def workload(self, workload: Workload) -> dict:
-        """Runs a workload, and adds what it cost the brokers after the warm-up."""
-        used = []
-
-        def read_cpu() -> None:
-            used.append(sum(cpu_seconds(pid) for pid in self.cluster.pids()))
-
-        found = warned(self.cluster.run_workload(workload, self.options.seconds, read_cpu))
-        read_cpu()
-        found["cpu_us"] = (used[-1] - used[-2]) * 1e6 / max(1, found["records"])
-        found["rss_mib"] = self.cluster.memory()
-        return self.check_rate(found, workload.rate) if workload.rate else found
-
-    def produce(self):
-        """Writes as fast as acks come."""
-        self.produced = self.cluster.produce("produce", self.options.seconds)
-        return warned(self.produced)
-
-    def consume(self):
-        """Reads what `produce` wrote, and compares it with what was acked."""
-        if self.produced is None:
-            self.produce()
-        found = self.cluster.consume("produce")
-        if "written" in self.produced and "read" in found:
-            check_verified(self.produced, found)
-            found["verified"] = True
-        return found
-
-    def latency(self):
-        """Writes at a fixed rate."""
-        rate = self.options.rate
-        found = warned(self.cluster.produce("latency", self.options.seconds, rate))
-        return self.check_rate(found, rate)
-
-    def check_rate(self, found: dict, rate: int) -> dict:
-        """Adds a warning if the load did not reach `rate`."""
-        if found["seconds"] > self.options.seconds / KEPT_UP + LATE_S:
-            found["warning"] = (f"did not keep up: {found['records_per_s']:.0f} of {rate} "
-                                "records/s; its latencies grow with the length of the run")
-        return found
-
-    def partitions(self):
-        """Creates many partitions, and looks at brokers that have nothing to do."""
-        found = self.cluster.create_partitions(self.options.partitions)
-        time.sleep(self.options.settle)
-        pids = self.cluster.pids()
-        before, begun = [cpu_seconds(pid) for pid in pids], time.monotonic()
-        time.sleep(self.options.idle)
-        passed = time.monotonic() - begun
-        used = [cpu_seconds(pid) - was for pid, was in zip(pids, before, strict=True)]
-        found["cpu_percent"] = [100 * seconds / passed for seconds in used]
-        found["rss_mib"] = self.cluster.memory()
-        return found
-
-
 def keep_logs(place, kept):
     """Keeps what servers and loads wrote to their logs, up to a size."""
     kept.mkdir(parents=True, exist_ok=True)
     for log in place.glob("*.log"):
         if log.stat().st_size <= LOG_BYTES_MAX:
             shutil.copy(log, kept)
-
-
-def warned(found):
-    """Adds a warning to a result in which records were refused."""
-    if found.get("failed"):
-        found["warning"] = f"{found['failed']} records were not acked: {found.get('reason')}"
-    return found
 
 
 def number(value, digits):

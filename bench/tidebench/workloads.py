@@ -3,10 +3,6 @@
 from dataclasses import dataclass
 from typing import Literal
 
-LINGER_MS = 5
-# Half of the Java producer's buffer, which must hold an open batch for every partition.
-JAVA_BATCHES_BYTES = 32 << 20
-
 
 @dataclass(frozen=True)
 class Workload:
@@ -17,6 +13,10 @@ class Workload:
     rate: int | None = None
     producers: int = 2
     record_bytes: int = 1024
+    linger_ms: int = 5
+    # If set, each producer commits one transaction after another, with a record for each of two
+    # partitions. The figures then count transactions.
+    is_transactional: bool = False
     # If set, a consumer group reads the records, and latency counts until it receives them. It
     # commits its offsets in the background, or after each record.
     commits: Literal["auto", "each"] | None = None
@@ -24,6 +24,10 @@ class Workload:
     def title(self) -> str:
         """Describes the load in a heading."""
         rate = f"{self.rate:,} records/s" if self.rate else "Saturated"
+        if self.is_transactional:
+            rate = "Transactions"
+        elif self.linger_ms == 0:
+            rate += " without linger"
         group = {None: "", "auto": ", to a group", "each": ", to a group that commits each record"}
         return (
             f"{rate}: {self.partitions:,} partitions, {self.producers} producers, "
@@ -35,12 +39,9 @@ class Workload:
         rate = ["--rate", self.rate] if self.rate else []
         return ["--clients", self.producers, "--size", self.record_bytes, *rate]
 
-    def java_batch_bytes(self) -> int:
-        """The `batch.size` that suits the load: the default at a fixed rate, or else the most."""
-        return 16 << 10 if self.rate else min(1 << 20, JAVA_BATCHES_BYTES // self.partitions)
-
 
 WORKLOADS = {
+    "rate-lone": Workload(partitions=8, rate=500, linger_ms=0),
     "rate-100": Workload(partitions=100, rate=10_000),
     "rate-1000": Workload(partitions=1000, rate=10_000),
     "rate-producers": Workload(partitions=24, rate=10_000, producers=50),
@@ -50,7 +51,11 @@ WORKLOADS = {
     "saturated-small": Workload(partitions=8, record_bytes=100),
     "group": Workload(partitions=24, rate=5_000, commits="auto"),
     "group-commits": Workload(partitions=8, rate=200, commits="each"),
+    "transactions-1": Workload(partitions=8, producers=1, linger_ms=0, is_transactional=True),
+    "transactions-16": Workload(partitions=8, producers=16, linger_ms=0, is_transactional=True),
 }
 
-# The loads for systems that have no consumer groups.
-PRODUCE_WORKLOADS = [name for name, workload in WORKLOADS.items() if not workload.commits]
+# The loads for load programs that have no transactions.
+PLAIN_WORKLOADS = [name for name, workload in WORKLOADS.items() if not workload.is_transactional]
+# The loads for systems that have no consumer groups either.
+PRODUCE_WORKLOADS = [name for name in PLAIN_WORKLOADS if not WORKLOADS[name].commits]

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from harness.clusters import Cluster, Kafka, Tidelog
+from harness.clusters import Cluster
 from harness.installed import Installed
-from harness.processes import Process, run
+from harness.processes import Process
 from harness.rdkafka import Rdkafka
 from harness.records import numbered
 
@@ -19,9 +19,6 @@ IDLE_PARTITIONS = 1000
 # Longer than `raft.sleep_after`, so that idle partitions have quiesced.
 SETTLE_S = 10
 SAMPLE_S = 20
-# The flags of Kafka's start script.
-KAFKA_FLAGS = ("-Xms1G", "-Xmx1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20")
-REPEATS = 3
 
 Report = Callable[[str], None]
 
@@ -78,30 +75,3 @@ def test_idle_cpu(kafka_bin: Path, own_cluster: Cluster, report: Report, tmp_pat
     with Process([*command, "--from-beginning"], tmp_path / "consumer") as consumer:
         consumer.wait_until(lambda: "value-0" in "".join(consumer.lines()), "the first record")
         report(f"{title}, a polling Java consumer: {cpu_percent(own_cluster)}")
-
-
-def test_transaction_commits(
-    pytestconfig: pytest.Config, installed: Installed, report: Report, tmp_path: Path
-) -> None:
-    """Tidelog and Kafka take turns. Both keep running, so that Kafka stays warm."""
-    folders = [tmp_path / name for name in ("tidelog", "kafka")]
-    for folder in folders:
-        folder.mkdir()
-    commits = [*installed.java("kafka4", "clients"), "Commits"]
-    with (
-        Tidelog(folders[0], pytestconfig.getoption("binary")) as tidelog,
-        Kafka(folders[1], installed.java("kafka4", flags=KAFKA_FLAGS)) as kafka,
-    ):
-        loads = {
-            name: [*commits, cluster.bootstrap, Rdkafka(cluster.bootstrap).create_topic(8)]
-            for name, cluster in {"Tidelog": tidelog, "Kafka": kafka}.items()
-        }
-        run([*loads["Kafka"], 16, 80, 1])
-        for producers in (16, 1):
-            runs: dict[str, list[list[float]]] = {name: [] for name in loads}
-            for name in [*loads] * REPEATS:
-                printed = run([*loads[name], producers, 6, 8]).stdout
-                runs[name].append([float(figure) for figure in printed.split()])
-            for name, figures in runs.items():
-                rate, p50, p99 = (sorted(column) for column in zip(*figures, strict=True))
-                report(f"{name}, {producers} producers: commits/s {rate}, p50 {p50}, p99 {p99} ms")

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What Apache Kafka's brokers and clients are made of; `bench/run` copies it into its cache. -->
+<!-- The jars of Apache Kafka's broker. `bench/run` copies them into its cache. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>tidelog.bench</groupId>
@@ -12,7 +12,7 @@
       <artifactId>kafka_2.13</artifactId>
       <version>4.4.0</version>
     </dependency>
-    <!-- Prints the warnings of brokers and clients on stderr; without it they are lost. -->
+    <!-- Prints the warnings of the brokers on stderr; without it they are lost. -->
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>

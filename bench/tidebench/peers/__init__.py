@@ -2,8 +2,8 @@
 
 from .kafka import Kafka
 from .nats import Nats
-from .tidelog import (Tidelog, TidelogBaseline, TidelogKafka, TidelogReplicated, TidelogRetention,
-                      TidelogSlowDisk)
+from .tidelog import (Tidelog, TidelogBaseline, TidelogKafka, TidelogKafkaBaseline,
+                      TidelogReplicated, TidelogRetention, TidelogSlowDisk)
 
 REFERENCE = "tidelog"
 
@@ -31,4 +31,10 @@ def contenders(names, options):
         "kafka-flush": lambda: Kafka("kafka-flush", options, flush=True),
     }
     chosen = [known[name]() for name in names]
-    return [TidelogBaseline(options), *chosen] if options.baseline else chosen
+    if not options.baseline:
+        return chosen
+    # The baseline is measured with each client that the current build is measured with.
+    baselines = [TidelogKafkaBaseline(options)] if TidelogKafka.name in names else []
+    if REFERENCE in names or not baselines:
+        baselines.insert(0, TidelogBaseline(options))
+    return [*baselines, *chosen]

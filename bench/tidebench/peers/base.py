@@ -27,6 +27,8 @@ class Contender(ABC):
     ack: str
     # What it is asked to measure.
     figures: tuple[str, ...]
+    # Whether one cluster serves all turns and is warmed up for each load. It then needs `clean`.
+    keeps_cluster = False
 
     @abstractmethod
     def prepare(self):
@@ -124,6 +126,8 @@ class PeerCluster(Cluster):
         if workload.commits:
             flags += ["--commits", workload.commits]
         mode = "e2e" if workload.commits else "produce"
+        if workload.is_transactional:
+            mode = "transactions"
         return self.run_load(mode, "load", seconds * 3, flags, lambda _: on_start())
 
     def workload_flags(self, workload: Workload) -> list[object]:

@@ -2,18 +2,18 @@
 
 import base64
 import os
-from pathlib import Path
 
 from ..processes import Process, free_ports, run_tool
-from ..workloads import LINGER_MS, WORKLOADS, Workload
-from .base import BROKERS, Contender, PeerCluster, started
+from ..workloads import WORKLOADS
+from .base import BROKERS, Contender, started
+from .kafka_load import CLIENT, LOAD, KafkaProtocolCluster, build_load
 
 VERSION = "4.4.0"
-LOAD = Path(__file__).resolve().parents[2] / "peers" / "kafka"
 COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 FETCH_WITHIN_S = 900
 START_WITHIN_S = 60
 
+# Without the shorter delay, the files of a finished load would be deleted in another system's turn.
 CONFIG = """\
 process.roles=broker,controller
 node.id={id}
@@ -27,6 +27,7 @@ min.insync.replicas=2
 offsets.topic.replication.factor=3
 transaction.state.log.replication.factor=3
 auto.create.topics.enable=false
+log.segment.delete.delay.ms=500
 {flush}"""
 
 # What Kafka's own start script gives a broker.
@@ -35,21 +36,12 @@ JVM = (
     "-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent",
     "-Djava.awt.headless=true", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
 )
-LOAD_JVM = ("-Xms1G", "-Xmx1G", "-XX:+UseG1GC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
-
-
-def java_load(cache: Path) -> list[str]:
-    """The command that starts the Java load, once `Kafka.prepare` has compiled it."""
-    return ["java", *LOAD_JVM, "-cp", f"{cache / 'kafka-load'}:{cache}/kafka-{VERSION}/*", "Load"]
-
-
-def java_flags(workload: Workload) -> list[object]:
-    """The settings of the Java producer that suit a workload."""
-    return ["--linger", LINGER_MS, "--batch", workload.java_batch_bytes()]
 
 
 class Kafka(Contender):
     """Kafka in one of its settings."""
+
+    keeps_cluster = True
 
     def __init__(self, name, options, flush=False):
         self.name = name
@@ -59,7 +51,7 @@ class Kafka(Contender):
             self.label = "Kafka, flush always"
             self.ack = ("On all in-sync replicas, at least two, each of which has fsynced it "
                         "(`log.flush.interval.messages=1`).")
-            self.figures = ("produce", "consume", "latency", "failover")
+            self.figures = ("produce", "consume", "latency", "failover", *WORKLOADS)
         else:
             self.label = "Kafka, default"
             self.ack = ("On all in-sync replicas, at least two, written to the page cache; the "
@@ -67,35 +59,27 @@ class Kafka(Contender):
             self.figures = ("produce", "consume", "latency", "failover", "partitions", *WORKLOADS)
 
     def client(self):
-        return ("kafka-clients: 2 producers, acks=all, linger.ms=5 (0 for latencies), batch.size=1 MiB, "
-                "buffer.memory=64 MiB, max.request.size=4 MiB, idempotence by default; "
-                "2 consumers with max.poll.records=5000")
+        return CLIENT
 
     def prepare(self):
         jars = self.cache / f"kafka-{VERSION}"
         if not (jars / f"kafka_2.13-{VERSION}.jar").exists():
             run_tool(["mvn", "-q", "-B", "-f", LOAD / "pom.xml", COPY, f"-DoutputDirectory={jars}"],
                      FETCH_WITHIN_S)
-        classes = self.cache / "kafka-load"
-        classes.mkdir(parents=True, exist_ok=True)
-        run_tool(["javac", "-cp", f"{jars}/*", "-d", classes, *sorted(LOAD.glob("*.java"))], 120)
         java = run_tool(["java", "--version"], 20).splitlines()[0]
-        return f"{VERSION}, {java}"
+        return f"{VERSION}, {java}; {build_load(self.cache)}"
 
     def start(self, data):
         cluster = KafkaCluster(data, self.cache, self.flush)
         return started(cluster, cluster.start_all)
 
 
-class KafkaCluster(PeerCluster):
+class KafkaCluster(KafkaProtocolCluster):
     """Three Kafka brokers."""
-
-    # A cold JVM says little about one that has run for a minute, and the load's is new each time.
-    warm_s = 25
 
     def __init__(self, data, cache, flush):
         jars = f"{cache}/kafka-{VERSION}/*"
-        super().__init__(data, java_load(cache))
+        super().__init__(data, cache)
         self.jars = jars
         ports = free_ports(2 * BROKERS)
         self.ports = {str(id): ports[id - 1] for id in range(1, BROKERS + 1)}
@@ -122,9 +106,6 @@ class KafkaCluster(PeerCluster):
             self.start_server(name)
         for name, port in self.ports.items():
             self.servers[name].wait_port(port, START_WITHIN_S)
-
-    def workload_flags(self, workload: Workload) -> list[object]:
-        return java_flags(workload)
 
     def start_server(self, name):
         command = ["java", *JVM, "-cp", self.jars, "kafka.Kafka", self.data / f"{name}.properties"]

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ..processes import POLL_S, Failed, Process, free_ports, run_tool
-from ..workloads import PRODUCE_WORKLOADS, WORKLOADS, Workload
-from .base import BROKERS, PARTITIONS, ROUND_MAX_S, Cluster, Contender, Missing, PeerCluster, started
-from .kafka import Kafka, KafkaCluster, java_flags, java_load
+from ..workloads import PLAIN_WORKLOADS, PRODUCE_WORKLOADS, WORKLOADS, Workload
+from .base import BROKERS, PARTITIONS, ROUND_MAX_S, Cluster, Contender, Missing, started
+from .kafka_load import CLIENT, KafkaProtocolCluster, build_load
 
 START_WITHIN_S = 60
 STOP_WITHIN_S = 30
@@ -47,7 +47,7 @@ class Tidelog(Contender):
     name = "tidelog"
     label = "Tidelog"
     ack = "In the logs of a majority, each of which has fsynced it."
-    figures = ("produce", "consume", "latency", "failover", "partitions", "disk", *WORKLOADS)
+    figures = ("produce", "consume", "latency", "failover", "partitions", "disk", *PLAIN_WORKLOADS)
     durability = "fsync"
 
     def __init__(self, options):
@@ -126,35 +126,45 @@ class TidelogSlowDisk(Tidelog):
 
 
 class TidelogKafka(Contender):
-    """Tidelog with its defaults, driven through its Kafka listener by Apache Kafka's Java load."""
+    """Tidelog with its defaults, driven through its Kafka listener by the same load as Apache Kafka."""
 
     name = "tidelog-kafka"
     label = "Tidelog, Kafka clients"
     ack = Tidelog.ack
     figures = ("produce", "consume", "latency", "failover", "partitions", *WORKLOADS)
+    keeps_cluster = True
 
     def __init__(self, options):
         self.tidelog = Tidelog(options)
-        self.kafka = Kafka("kafka", options)
+        self.cache = options.cache
 
     def client(self):
-        return self.kafka.client()
+        return CLIENT
 
     def prepare(self):
-        return f"{self.tidelog.prepare()}; kafka-clients {self.kafka.prepare()}"
+        return f"{self.tidelog.prepare()}; {build_load(self.cache)}"
 
     def start(self, data):
-        cluster = TidelogKafkaCluster(self.tidelog.program, data, self.kafka.cache)
+        cluster = TidelogKafkaCluster(self.tidelog.program, data, self.cache)
         return started(cluster, cluster.start_all)
 
 
-class TidelogKafkaCluster(PeerCluster):
+class TidelogKafkaBaseline(TidelogKafka):
+    """Another build of Tidelog, such as the last release, driven through its Kafka listener."""
+
+    name = "tidelog-kafka-baseline"
+    label = "Tidelog, baseline, Kafka clients"
+
+    def __init__(self, options) -> None:
+        super().__init__(options)
+        self.tidelog = TidelogBaseline(options)
+
+
+class TidelogKafkaCluster(KafkaProtocolCluster):
     """Three `tidelog server` processes. `tidelog dev` would not restart a killed broker."""
 
-    warm_s = KafkaCluster.warm_s
-
     def __init__(self, program, data, cache):
-        super().__init__(data, java_load(cache))
+        super().__init__(data, cache)
         self.program = program
         free = iter(free_ports(4 * BROKERS))
         # The load names the broker to kill by its id.
@@ -180,9 +190,6 @@ class TidelogKafkaCluster(PeerCluster):
         bootstrap = ",".join(f"127.0.0.1:{ports['client']}" for ports in self.ports.values())
         run_tool([self.program, "cluster", "health", "--exit-when-healthy", "-b", bootstrap],
                  START_WITHIN_S)
-
-    def workload_flags(self, workload: Workload) -> list[object]:
-        return java_flags(workload)
 
     def start_server(self, name):
         command = [self.program, "server", "-c", self.data / f"{name}.toml"]
@@ -248,7 +255,8 @@ class TidelogCluster(Cluster):
         self.create("load", workload.partitions)
         run_tool([self.program, "cluster", "health", "--exit-when-healthy", "-b", self.addresses[0]],
                  COMMAND_WITHIN_S)
-        flags = ["--topic", "load", *workload.flags(), "--records"]
+        flags = ["--topic", "load", *workload.flags(), "--linger", f"{workload.linger_ms}ms",
+                 "--records"]
         # The first load writes to every partition once, and the second finds the saturated rate.
         self.bench("produce", [*flags, workload.partitions * workload.producers])
         warmed = self.bench("produce", [*flags, (workload.rate or WARM_RECORDS) * WARM_S])

@@ -1,0 +1,107 @@
+// The load generator for every system that speaks the Kafka protocol.
+//
+// It uses franz-go, which is compiled ahead of time and needs little CPU time. A Java client would
+// compete with the brokers for the cores while its JIT compiler runs.
+//
+// Each mode prints one JSON object as its last line. Objects with the key "event" come before it,
+// and tell the harness to read the brokers' CPU time, or to kill or restart a broker.
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"strings"
+	"time"
+)
+
+// Options holds the flags of all modes.
+type Options struct {
+	servers    []string
+	topic      string
+	partitions int
+	size       int
+	clients    int
+	warm       time.Duration
+	duration   time.Duration
+	// Records per second of all clients together, or 0 for as many as the brokers ack.
+	rate       int
+	linger     time.Duration
+	commitEach bool
+	rounds     int
+}
+
+// Result is one line of output.
+type Result map[string]any
+
+var modes = map[string]func(Options) (Result, error){
+	"produce":      produce,
+	"consume":      consume,
+	"e2e":          endToEnd,
+	"transactions": transactions,
+	"failover":     failover,
+	"create":       measureCreation,
+	"delete":       deleteTopic,
+}
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) < 2 || modes[os.Args[1]] == nil {
+		log.Fatal("usage: kafka-load produce|consume|e2e|transactions|failover|create|delete [FLAGS]")
+	}
+	options, err := parseOptions(os.Args[2:])
+	if err != nil {
+		log.Fatal(err)
+	}
+	result, err := modes[os.Args[1]](options)
+	if err != nil {
+		log.Fatal(err)
+	}
+	emit(result)
+}
+
+func parseOptions(words []string) (Options, error) {
+	var o Options
+	flags := flag.NewFlagSet("kafka-load", flag.ContinueOnError)
+	servers := flags.String("servers", "127.0.0.1:9092", "bootstrap addresses, separated by commas")
+	flags.StringVar(&o.topic, "topic", "bench", "name of the topic")
+	flags.IntVar(&o.partitions, "partitions", 8, "number of partitions")
+	flags.IntVar(&o.size, "size", 1024, "bytes in each value")
+	flags.IntVar(&o.clients, "clients", 2, "number of producers or consumers")
+	warm := flags.Float64("warm", 0, "seconds of load before the measurement")
+	seconds := flags.Float64("seconds", 15, "seconds of measured load")
+	flags.IntVar(&o.rate, "rate", 0, "records/s of all clients together; 0 is unlimited")
+	linger := flags.Int("linger", -1, "linger in ms; the default is 0 with a rate, and 5 without")
+	commits := flags.String("commits", "auto", "when the group commits: auto or each")
+	flags.IntVar(&o.rounds, "rounds", 5, "number of leaders to kill")
+	if err := flags.Parse(words); err != nil {
+		return o, err
+	}
+	if o.partitions < 1 || o.clients < 1 || o.size < dueBytes {
+		return o, fmt.Errorf("-partitions and -clients must be at least 1, and -size %d", dueBytes)
+	}
+	if *commits != "auto" && *commits != "each" {
+		return o, errors.New("-commits must be auto or each")
+	}
+	o.servers = strings.Split(*servers, ",")
+	o.warm = time.Duration(*warm * float64(time.Second))
+	o.duration = time.Duration(*seconds * float64(time.Second))
+	o.commitEach = *commits == "each"
+	switch {
+	case *linger >= 0:
+		o.linger = time.Duration(*linger) * time.Millisecond
+	case o.rate == 0:
+		o.linger = 5 * time.Millisecond
+	}
+	return o, nil
+}
+
+// emit prints one line for the harness.
+func emit(line Result) {
+	if err := json.NewEncoder(os.Stdout).Encode(line); err != nil {
+		log.Fatal(err)
+	}
+}

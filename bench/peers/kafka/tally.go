@@ -1,0 +1,115 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// Tally collects the records that the clients have seen. It is safe for concurrent use.
+type Tally struct {
+	mutex sync.Mutex
+	// The number of records in each partition, and the sum of their values' CRCs. The harness
+	// compares the producers' sums with the consumers'.
+	counts, crcs []uint64
+	latencies    []time.Duration
+	failed       int
+	failure      string
+	began, ended time.Time
+	cpuBefore    time.Duration
+}
+
+func newTally(partitions int) *Tally {
+	return &Tally{
+		counts:    make([]uint64, partitions),
+		crcs:      make([]uint64, partitions),
+		began:     time.Now(),
+		cpuBefore: ownCPUTime(),
+	}
+}
+
+// start tells the harness that the measurement begins. It forgets the latencies and failures of the
+// warm-up, but keeps its sums, because its records stay in the topic.
+func (t *Tally) start() {
+	emit(Result{"event": "start"})
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.latencies, t.failed = t.latencies[:0], 0
+	t.began, t.cpuBefore = time.Now(), ownCPUTime()
+}
+
+// count adds records to a partition's sums.
+func (t *Tally) count(partition int32, records, crcs uint64) {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.counts[partition] += records
+	t.crcs[partition] += crcs
+}
+
+// complete records the outcome of an operation that was due to start at the given time.
+func (t *Tally) complete(due time.Time, err error) {
+	now := time.Now()
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	if err != nil {
+		t.failed, t.failure = t.failed+1, err.Error()
+		return
+	}
+	t.latencies, t.ended = append(t.latencies, now.Sub(due)), now
+}
+
+func (t *Tally) completed() int {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	return len(t.latencies)
+}
+
+// summarize reports the operations since the start. Rates count until the last one completed.
+func (t *Tally) summarize(valueBytes int) (Result, error) {
+	cpu := ownCPUTime() - t.cpuBefore
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	records := len(t.latencies)
+	if records == 0 {
+		return nil, fmt.Errorf("nothing was acked, and %d attempts failed: %s", t.failed, t.failure)
+	}
+	result := throughput(records, valueBytes, t.ended.Sub(t.began))
+	result["failed"], result["reason"] = t.failed, t.failure
+	result["client_cpu_us"] = float64(cpu.Microseconds()) / float64(records)
+	slices.Sort(t.latencies)
+	for key, permille := range map[string]int{"p50": 500, "p99": 990, "p999": 999, "max": 1000} {
+		result[key+"_ms"] = t.latencies[min(records*permille/1000, records-1)].Seconds() * 1000
+	}
+	return result, nil
+}
+
+// sums lists each partition's sums. The CRC sum is text, because it may exceed 2^53.
+func (t *Tally) sums() []Result {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	var sums []Result
+	for partition, count := range t.counts {
+		crcs := fmt.Sprintf("%x", t.crcs[partition])
+		sums = append(sums, Result{"partition": partition, "records": count, "crc_sum": crcs})
+	}
+	return sums
+}
+
+func throughput(records, valueBytes int, elapsed time.Duration) Result {
+	rate := float64(records) / elapsed.Seconds()
+	return Result{
+		"records":       records,
+		"seconds":       elapsed.Seconds(),
+		"records_per_s": rate,
+		"mb_per_s":      rate * float64(valueBytes) / 1e6,
+	}
+}
+
+func ownCPUTime() time.Duration {
+	var usage syscall.Rusage
+	// This cannot fail for the calling process.
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage)
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}

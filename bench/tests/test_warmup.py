@@ -1,0 +1,78 @@
+"""A kept cluster is measured only once its cost has stopped falling."""
+
+import sys
+import unittest
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from unittest import mock
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from tidebench import machine, options
+from tidebench.measuring import written_bytes_per_s
+from tidebench.peers import contenders
+from tidebench.peers.kafka import KafkaCluster
+from tidebench.session import Session
+from tidebench.warmup import TRIALS_MAX, WarmUp
+
+
+class Trials(unittest.TestCase):
+    def test_trials_continue_while_the_cost_falls(self):
+        costs = [100, 80, 60, 50, 52, 40, 30, 31, 29]
+        warm_up = WarmUp()
+        self.assertTrue(warm_up.ensure("load", iter(costs).__next__))
+        self.assertEqual(warm_up.costs["load"], costs)
+
+    def test_a_new_cluster_gets_a_minute_of_load_and_a_warm_one_three_trials(self):
+        warm_up = WarmUp()
+        for load in ("first", "second", "first"):
+            self.assertTrue(warm_up.ensure(load, lambda: 10))
+        self.assertEqual(warm_up.costs, {"first": [10] * 6, "second": [10] * 3})
+
+    def test_a_cost_that_keeps_falling_is_reported(self):
+        costs = (0.9**trial for trial in range(TRIALS_MAX))
+        self.assertFalse(WarmUp().ensure("load", costs.__next__))
+
+
+class KeptClusters(unittest.TestCase):
+    def test_one_cluster_serves_all_turns_and_each_load_has_its_own_topic(self):
+        data = Path(self.enterContext(TemporaryDirectory()))
+        flags = ["--only", "kafka", "--figures", "rate-100,saturated-8", "--out", str(data)]
+        session = Session(options.parse(flags), data)
+        session.described["kafka"] = {}
+        loads = []
+
+        def run_load(command, _log, _within, on_event):
+            loads.append((command[1], command[command.index("--topic") + 1]))
+            if on_event:
+                on_event({"event": "start"})
+            return {"records": 1, "seconds": 1, "records_per_s": 1}
+
+        self.enterContext(mock.patch("tidebench.peers.base.run_load", run_load))
+        self.enterContext(mock.patch.multiple(machine, flush_caches=list, await_calm=bool))
+        self.enterContext(mock.patch.object(KafkaCluster, "busy_cores", return_value=0))
+        self.enterContext(mock.patch.object(KafkaCluster, "memory", return_value=[1]))
+        start = self.enterContext(mock.patch.object(KafkaCluster, "start_all"))
+        self.enterContext(mock.patch.object(Session, "save"))
+        self.enterContext(mock.patch("tidebench.session.say"))
+        session.run()
+
+        self.assertEqual((start.call_count, len(session.runs), session.failures), (1, 6, []))
+        produced = [topic for mode, topic in loads if mode == "produce"]
+        self.assertEqual(len(set(produced)), 6 + 3 + len(session.runs))
+        self.assertEqual([topic for mode, topic in loads if mode == "delete"], produced)
+
+    def test_the_baseline_uses_the_clients_of_the_current_build(self):
+        def names(only):
+            found = options.parse(["--only", only, "--baseline", "old"])
+            return [contender.name for contender in contenders(found.only, found)]
+
+        self.assertEqual(names("tidelog"), ["tidelog-baseline", "tidelog"])
+        self.assertEqual(names("tidelog-kafka"), ["tidelog-kafka-baseline", "tidelog-kafka"])
+
+    def test_a_long_load_at_a_fixed_rate_needs_only_its_own_space(self):
+        def needs(figures):
+            return written_bytes_per_s(options.parse(["--figures", figures]))
+
+        self.assertEqual(needs("rate-1000"), 3 * 10_000 * 1024)
+        self.assertGreater(needs("rate-1000,produce"), needs("rate-1000"))
