@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use tidelog_client::Client;
 
 use crate::command::{Ended, run};
 use crate::latencies::Latencies;
@@ -179,6 +180,37 @@ async fn a_broker_that_is_gone_is_replaced() {
     let said = stage.cluster.broker(3).log_tail();
     assert!(said.contains("was removed from the cluster"), "{said}");
     stage.audit(load, &acks).await;
+}
+
+/// These calls go to any broker, so no topic's metadata tells the clients of the new brokers.
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_without_a_topic_outlive_the_only_broker_that_they_first_knew() {
+    let mut stage = Stage::with(1, |_| ()).await;
+    stage.start_all().await;
+    let first = stage.cluster.bootstrap();
+    let connect = async || {
+        let builder = Client::builder(first.clone()).metadata_age(Duration::from_millis(100));
+        builder.connect().await.unwrap()
+    };
+    let (admin, jobs) = (connect().await.admin(), connect().await.queue("jobs"));
+    for _ in 0..2 {
+        stage.join().await;
+    }
+    run(&["queue", "create", "jobs", "--replication-factor", "3", "-b", &first[0]]).succeeded();
+    cluster(&stage, &["can-stop", "1", "--wait", "60s"]).succeeded();
+    // A refresh is dropped if its request finishes first, so one round may not be enough.
+    for _ in 0..20 {
+        admin.health().await.unwrap();
+        jobs.receive(1, Duration::ZERO).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+
+    stage.cluster.broker_mut(1).kill().unwrap();
+    until("the admin client finds a broker", async || admin.health().await.is_ok()).await;
+    until("the queue client finds a broker", async || {
+        jobs.receive(1, Duration::ZERO).await.is_ok()
+    })
+    .await;
 }
 
 /// Waits until `cluster health` reports how long broker `id` has been down, and returns that

@@ -184,9 +184,9 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets how often cached metadata is refreshed, and thus how soon a producer discovers new
-    /// partitions. The default is 60 s and the minimum is 100 ms. A shorter age adds load on the
-    /// brokers.
+    /// Sets how often cached metadata is refreshed, and thus how soon a client discovers new
+    /// partitions and brokers. The default is 60 s and the minimum is 100 ms. A shorter age adds
+    /// load on the brokers.
     pub fn metadata_age(mut self, age: Duration) -> Self {
         self.config.metadata_age = age.max(METADATA_AGE_MIN);
         self

@@ -6,6 +6,7 @@
 //! requests that must not run concurrently.
 
 mod authenticated;
+mod broker_list;
 mod channel;
 mod erased;
 mod failover;
@@ -37,6 +38,7 @@ pub(crate) use old_brokers::OldBrokers;
 use crate::credentials::Authorization;
 use crate::error::Attempt;
 use crate::{Environment, Error};
+use broker_list::BrokerListSchedule;
 use metadata::Metadata;
 use refresh::Refreshes;
 
@@ -80,6 +82,7 @@ pub(crate) struct Cluster {
     control: Mutex<HashMap<String, Channel>>,
     metadata: Metadata,
     refreshes: Refreshes,
+    broker_list: BrokerListSchedule,
 }
 
 /// The retry backoff while brokers are starting or the cluster is bootstrapping.
@@ -112,6 +115,7 @@ impl Cluster {
             control: Mutex::default(),
             metadata: Metadata::default(),
             refreshes: Refreshes::default(),
+            broker_list: BrokerListSchedule::new(),
         })
     }
 

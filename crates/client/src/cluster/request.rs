@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tidelog_proto::NOT_READY_HEADER;
+use tidelog_types::ErrorCode;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Response;
@@ -107,7 +108,9 @@ impl Cluster {
         within: Duration,
         call: &AnyCall<'_>,
     ) -> Result<Response<AnyMessage>, Error> {
-        self.receive(address, within, call(self.control(address)?)).await
+        let channel = self.control(address)?;
+        let request = self.receive(address, within, call(channel.clone()));
+        self.refresh_brokers_beside(channel, request).await
     }
 
     /// Waits for the response of the broker at `address`.
@@ -122,9 +125,13 @@ impl Cluster {
             Ok(Err(status)) => Error::from_status(address, &status),
             Err(_) => Error::TimedOut { address: address.to_owned(), after: within },
         };
-        if !matches!(error, Error::Refused(_)) {
+        let is_unreachable = !matches!(error, Error::Refused(_));
+        if is_unreachable {
             // The connection may be broken, so make the next request open a new one.
             self.control.locked().remove(address);
+        }
+        if is_unreachable || error.code() == Some(ErrorCode::BrokerNotAvailable) {
+            self.broker_list.note_failure();
         }
         Err(error)
     }
