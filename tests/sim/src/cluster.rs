@@ -46,10 +46,8 @@ pub(crate) fn host(id: u32) -> String {
 
 /// Returns the bootstrap addresses: the initial brokers and those known to have `joined`.
 pub(crate) fn bootstrap(plan: &Plan, joined: &BTreeSet<u32>, port: u16) -> Vec<String> {
-    plan.first_ids()
-        .chain(joined.iter().copied())
-        .map(|id| format!("{}:{port}", host(id)))
-        .collect()
+    let all: BTreeSet<u32> = plan.first_ids().chain(joined.iter().copied()).collect();
+    all.into_iter().map(|id| format!("{}:{port}", host(id))).collect()
 }
 
 /// Storms: periods in which the operator repeats one administrative action.

@@ -66,6 +66,8 @@ pub(crate) struct Violation {
 /// Cluster membership changes, by broker id.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
+    /// The brokers that the operator has added to the clients' bootstrap list.
+    pub(crate) bootstrap: BTreeSet<u32>,
     /// Brokers that joined successfully.
     pub(crate) joined: BTreeSet<u32>,
     /// The number of cancelled drains.

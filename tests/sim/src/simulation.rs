@@ -167,7 +167,7 @@ impl fmt::Display for Report {
             write!(f, ", {versions} key versions")?;
         }
         if to_join + to_leave > 0 {
-            let Changes { joined, called_off, drained, removed } = changes;
+            let Changes { joined, called_off, drained, removed, .. } = changes;
             let (joined, drained, removed) = (joined.len(), drained.len(), removed.len());
             write!(f, ", {joined} of {to_join} brokers joined, {drained} of {to_leave} drained")?;
             write!(f, " ({called_off} times called off), {removed} removed")?;

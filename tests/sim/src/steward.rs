@@ -147,7 +147,10 @@ impl Stage {
             }
             Step::Remove | Step::RemoveTooSoon => {
                 if step == Step::Remove {
-                    self.history.lock().changes.drained.insert(broker.0);
+                    let changes = &mut self.history.lock().changes;
+                    changes.drained.insert(broker.0);
+                    // Otherwise the bootstrap list could be left with only a broker that is down.
+                    changes.bootstrap.extend(cluster.brokers.iter().map(|known| known.id.0));
                 }
                 let told = timeout(OPERATOR_PATIENCE, admin.remove_broker(broker)).await;
                 format!("{told:?}")
@@ -189,7 +192,9 @@ impl Stage {
             match found {
                 Ok(()) => {
                     let joined = roster.joins.keys().copied();
-                    self.history.lock().changes.joined.extend(joined);
+                    let changes = &mut self.history.lock().changes;
+                    changes.joined.extend(joined.clone());
+                    changes.bootstrap.extend(joined);
                     return Ok(());
                 }
                 Err(what) if now() >= deadline() => return Err(what),

@@ -85,7 +85,7 @@ impl Stage {
         let mut dice = Dice::new(self.plan.seed, name);
         loop {
             let env = surroundings::of_client(dice.roll(), network.clone());
-            let joined = self.history.lock().changes.joined.clone();
+            let joined = self.history.lock().changes.bootstrap.clone();
             let bootstrap = cluster::bootstrap(&self.plan, &joined, cluster::GRPC_PORT);
             match Client::builder(bootstrap).environment(env).connect().await {
                 Ok(client) => return client,
