@@ -3,6 +3,7 @@
 //! The leases are short. If this broker fails, they end soon and the records are delivered again.
 
 use std::collections::BTreeMap;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -36,6 +37,10 @@ pub struct Held {
     on_drop: Action,
     reply: Option<Reply>,
 }
+
+// `reply` is only ever consumed whole, so a panic cannot leave it in a partial state.
+impl UnwindSafe for Held {}
+impl RefUnwindSafe for Held {}
 
 type Reply = oneshot::Sender<Result<SettleOutcome, Error>>;
 
