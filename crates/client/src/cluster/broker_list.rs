@@ -19,18 +19,22 @@ use super::{Channel, Cluster, describe};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Decides when the list of brokers is refreshed.
+#[derive(Debug, Default)]
 pub(super) struct BrokerListSchedule(Mutex<State>);
 
+#[derive(Debug)]
 struct State {
     attempted: Instant,
     is_suspect: bool,
 }
 
-impl BrokerListSchedule {
-    pub(super) fn new() -> Self {
-        Self(Mutex::new(State { attempted: Instant::now(), is_suspect: false }))
+impl Default for State {
+    fn default() -> Self {
+        Self { attempted: Instant::now(), is_suspect: false }
     }
+}
 
+impl BrokerListSchedule {
     /// Records that a broker was unreachable or not in service.
     pub(super) fn note_failure(&self) {
         self.0.locked().is_suspect = true;
@@ -48,8 +52,9 @@ impl BrokerListSchedule {
         is_due
     }
 
-    fn note_refresh(&self) {
-        self.0.locked().is_suspect = false;
+    /// Records that a response has carried the list.
+    pub(super) fn note_refresh(&self) {
+        *self.0.locked() = State::default();
     }
 }
 
@@ -60,7 +65,7 @@ impl Cluster {
         channel: Channel,
         request: impl Future<Output = T>,
     ) -> T {
-        if !self.broker_list.claim(self.metadata_age()) {
+        if !self.metadata.broker_list.claim(self.metadata_age()) {
             return request.await;
         }
         let refresh = Box::pin(async {
@@ -82,7 +87,6 @@ impl Cluster {
         let described = response.into_inner();
         if is_ready && described.cluster_id == self.metadata.cluster_id() {
             self.metadata.update_brokers(&described.cluster_id, &described.brokers);
-            self.broker_list.note_refresh();
         }
     }
 }
@@ -92,12 +96,13 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+    use crate::cluster::metadata::Metadata;
 
     const AGE_MAX: Duration = Duration::from_secs(60);
 
     #[tokio::test(start_paused = true)]
     async fn an_old_list_is_refreshed_by_one_request_until_that_succeeds() {
-        let schedule = BrokerListSchedule::new();
+        let schedule = BrokerListSchedule::default();
         advance(AGE_MAX - RETRY_INTERVAL).await;
         assert!(!schedule.claim(AGE_MAX));
         for _attempt in 0..2 {
@@ -111,8 +116,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_list_that_came_with_a_topic_postpones_the_refresh() {
+        let metadata = Metadata::default();
+        metadata.broker_list.note_failure();
+        advance(AGE_MAX).await;
+        metadata.update_brokers("", &[tidelog_proto::v1::Broker::default()]);
+        advance(AGE_MAX - RETRY_INTERVAL).await;
+        assert!(!metadata.broker_list.claim(AGE_MAX));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_failure_brings_the_refresh_forward() {
-        let schedule = BrokerListSchedule::new();
+        let schedule = BrokerListSchedule::default();
         schedule.note_failure();
         assert!(!schedule.claim(AGE_MAX));
         advance(RETRY_INTERVAL).await;

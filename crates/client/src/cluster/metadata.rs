@@ -8,6 +8,8 @@ use tidelog_proto::v1;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{BrokerId, PartitionId, TopicName, TopicPartition};
 
+use super::broker_list::BrokerListSchedule;
+
 /// The last known leader of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
@@ -36,6 +38,7 @@ pub(crate) struct TopicMetadata {
 #[derive(Debug, Default)]
 pub(crate) struct Metadata {
     known: Mutex<Cache>,
+    pub(super) broker_list: BrokerListSchedule,
 }
 
 #[derive(Debug, Default)]
@@ -95,6 +98,7 @@ impl Metadata {
         }
         let named = brokers.iter().filter(|broker| !broker.address.is_empty());
         known.brokers = named.map(|broker| (broker.id, broker.address.clone())).collect();
+        self.broker_list.note_refresh();
     }
 
     /// Merges a broker's description of a topic into the cache. For each partition, the cache keeps

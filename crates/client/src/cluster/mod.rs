@@ -38,7 +38,6 @@ pub(crate) use old_brokers::OldBrokers;
 use crate::credentials::Authorization;
 use crate::error::Attempt;
 use crate::{Environment, Error};
-use broker_list::BrokerListSchedule;
 use metadata::Metadata;
 use refresh::Refreshes;
 
@@ -82,7 +81,6 @@ pub(crate) struct Cluster {
     control: Mutex<HashMap<String, Channel>>,
     metadata: Metadata,
     refreshes: Refreshes,
-    broker_list: BrokerListSchedule,
 }
 
 /// The retry backoff while brokers are starting or the cluster is bootstrapping.
@@ -115,7 +113,6 @@ impl Cluster {
             control: Mutex::default(),
             metadata: Metadata::default(),
             refreshes: Refreshes::default(),
-            broker_list: BrokerListSchedule::new(),
         })
     }
 

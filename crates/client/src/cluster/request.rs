@@ -131,7 +131,7 @@ impl Cluster {
             self.control.locked().remove(address);
         }
         if is_unreachable || error.code() == Some(ErrorCode::BrokerNotAvailable) {
-            self.broker_list.note_failure();
+            self.metadata.broker_list.note_failure();
         }
         Err(error)
     }
