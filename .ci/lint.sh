@@ -18,11 +18,11 @@ if ((${#python[@]})); then
     "$TARGET/lint/bin/ruff" check --no-cache "${python[@]}"
     "$TARGET/lint/bin/ruff" format --no-cache --check "${python[@]}"
     mapfile -t sources < <(printf '%s\n' "${python[@]}" | grep -vE '(^|/)tests/|_test\.py$')
-    if ((${#sources[@]})); then
-        # The benchmark harness has typed modules that import the untyped ones in .ci/unlinted.
-        "$TARGET/lint/bin/mypy" --strict --scripts-are-modules --cache-dir "$TARGET/lint/mypy" \
-            --follow-imports silent --untyped-calls-exclude tidebench "${sources[@]}"
-    fi
+    mypy=("$TARGET/lint/bin/mypy" --strict --scripts-are-modules --cache-dir "$TARGET/lint/mypy")
+    printf '%s\n' "${sources[@]}" | grep -v '^bench/tidebench/' | xargs "${mypy[@]}"
+    # The benchmark harness has typed modules that import the untyped ones in .ci/unlinted.
+    printf '%s\n' "${sources[@]}" | grep '^bench/tidebench/' |
+        xargs "${mypy[@]}" --follow-imports silent --untyped-calls-exclude tidebench
 fi
 
 if have shellcheck shellcheck; then
