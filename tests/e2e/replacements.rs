@@ -99,6 +99,10 @@ async fn one_command_replaces_a_broker_under_load_and_its_old_disk_stays_out() {
     wipe(&mut stage, &[2]);
     until_advised(&stage, 1, &[2], "run `tidelog cluster replace 2`").await;
     assert!(!has_identity(&stage, 2), "nothing is replaced without an approval");
+    let advice = ["broker 2 is waiting for its disk", "BROKER_WIPED", "another broker"];
+    at(&stage, 2, &["topic", "list"]).refused(1, &advice);
+    let released = at(&stage, 2, &["cluster", "pre-stop", "2", "-o", "json"]).item();
+    assert_eq!(released["reason"], "broker 2 has lost its data");
     at(&stage, 1, &["cluster", "replace", "2"]).refused(2, &["old disk can never", "pass -y"]);
     let replace = ["cluster", "replace", "2", "-y", "--wait", "60s", "-o", "json"];
     for _repeated in 0..2 {

@@ -91,6 +91,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::BrokerNotAvailable
         | ErrorCode::OffsetNotAvailable
         | ErrorCode::ClusterNotFormed
+        | ErrorCode::BrokerWiped
         | ErrorCode::ReassignmentInProgress
         | ErrorCode::ReplicaQuarantined
         | ErrorCode::ConcurrentTransactions

@@ -223,6 +223,8 @@ error_codes! {
     TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND", Invalid;
     /// The transaction cannot commit. The producer must abort it, and can then begin another.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", Invalid;
+    /// The broker has lost its data, and waits for its disk or a replacement.
+    BrokerWiped = 1012, "BROKER_WIPED", Retry;
 }
 
 impl fmt::Display for ErrorCode {

@@ -104,6 +104,7 @@ fn next_step(error: &Error) -> Option<String> {
         Error::OtherCluster { .. } => "check which brokers are selected: tidelog context show",
         Error::NotFormed { .. } => "start the remaining brokers listed in initial_brokers",
         _ => match error.code()? {
+            ErrorCode::BrokerWiped => "pass the address of another broker with -b",
             ErrorCode::TopicAlreadyExists => "pass --if-not-exists to ignore this",
             ErrorCode::InvalidReplicationFactor => "see the brokers: tidelog cluster brokers",
             ErrorCode::NotController

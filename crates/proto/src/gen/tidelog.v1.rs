@@ -56,6 +56,7 @@
 /// 1002 CLUSTER_NOT_FORMED           UNAVAILABLE         the cluster is still bootstrapping
 /// 1003 REPLICA_QUARANTINED          UNAVAILABLE         the replica is corrupt and out of service
 /// 1006 REAUTHENTICATION_REQUIRED    UNAUTHENTICATED     the credential expired or was revoked during the call
+/// 1012 BROKER_WIPED                 UNAVAILABLE         the broker has lost its data; ask another one
 /// ```
 ///
 /// Codes that are not retriable:

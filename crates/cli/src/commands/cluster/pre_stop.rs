@@ -108,6 +108,9 @@ async fn check(globals: &Globals, broker: BrokerId) -> Verdict {
         Err(failure) if failure.is(ErrorCode::ClusterNotFormed) => {
             Verdict::Stop(format!("broker {broker} has not joined a cluster"))
         }
+        Err(failure) if failure.is(ErrorCode::BrokerWiped) => {
+            Verdict::Stop(format!("broker {broker} has lost its data"))
+        }
         Err(failure) if failure.is(ErrorCode::BrokerNotAvailable) => {
             Verdict::Starting(format!("broker {broker} is not in service: {failure}"))
         }

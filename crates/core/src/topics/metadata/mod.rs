@@ -11,6 +11,7 @@ use tidelog_proto::v1::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeTopicsRequest, DescribeTopicsResponse,
     DescribeTopicsResult, Error, ListTopicsRequest, ListTopicsResponse, TopicListing,
 };
+use tidelog_types::ErrorCode;
 
 use self::describe::{complete_brokers, complete_software, complete_topic, count_replicas};
 use crate::auth::{Operation, Resource};
@@ -31,7 +32,12 @@ impl Session {
         let phase = self.core.phase.borrow().clone();
         let cluster = match phase {
             Phase::Running(cluster) => cluster,
-            Phase::Waiting(reason) | Phase::Wiped(reason) => {
+            // Clients take `waiting_for` to mean that the cluster has not formed.
+            Phase::Wiped(reason) => {
+                let message = format!("broker {} is waiting for {reason}", response.broker_id);
+                return Err(Error::new(ErrorCode::BrokerWiped, message));
+            }
+            Phase::Waiting(reason) => {
                 response.waiting_for = reason.to_string();
                 return Ok(response);
             }
