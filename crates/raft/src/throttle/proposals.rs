@@ -24,8 +24,11 @@ use tokio::time::{Instant, sleep_until};
 /// little, because their cost is in their bytes.
 const SMALL_BYTES: usize = 64 * 1024;
 
-/// The lowest limit. With fewer entries in flight, the CPU is idle during their fsyncs.
-const SLOTS_MIN: usize = 4;
+/// The lowest limit. With fewer entries in flight, too few share each message and fsync.
+const SLOTS_MIN: usize = 32;
+
+/// The node measures its timers only while this many slots are in use, so that an idle node sleeps.
+const SLOTS_BUSY: usize = 4;
 
 /// The limit grows by one for this many waiting partitions. A partition therefore waits for about
 /// this many commits at most, and many entries share each message and fsync.
@@ -63,7 +66,7 @@ struct State {
     lateness: Duration,
     /// Set while the limit applies.
     limited_until: Option<Instant>,
-    /// Whether `SLOTS_MIN` slots were in use at some time in the current period.
+    /// Whether `SLOTS_BUSY` slots were in use at some time in the current period.
     was_busy: bool,
     /// Whether the [`monitor`] task is running. It always is while the limit applies.
     is_monitored: bool,
@@ -104,7 +107,7 @@ impl ProposalSlots {
 
     fn take(self: &Arc<Self>, state: &mut State) -> Slot {
         state.in_use[0] += 1;
-        state.was_busy |= state.slots_in_use() >= SLOTS_MIN;
+        state.was_busy |= state.slots_in_use() >= SLOTS_BUSY;
         if state.was_busy && !std::mem::replace(&mut state.is_monitored, true) {
             tokio::spawn(monitor(Arc::clone(self)));
         }
@@ -161,9 +164,18 @@ impl State {
     }
 
     fn has_free_slot(&self) -> bool {
-        let limit = SLOTS_MIN.max(self.waiters.len() / WAITERS_PER_SLOT);
+        let limit = slots_min().max(self.waiters.len() / WAITERS_PER_SLOT);
         !self.is_limited() || self.slots_in_use() < limit
     }
+}
+
+fn slots_min() -> usize {
+    // A simulated cluster has few partitions, which would never have to take turns.
+    #[cfg(tidelog_faults)]
+    if tidelog_types::cpu_shortage::is_on() {
+        return SLOTS_BUSY;
+    }
+    SLOTS_MIN
 }
 
 impl Drop for Slot {
@@ -265,7 +277,7 @@ mod tests {
     async fn the_limit_grows_with_the_number_of_waiting_partitions() {
         let slots = ProposalSlots::limited().await;
         let _held = granted(&slots, SLOTS_MIN);
-        let mut waiters: Vec<_> = (0..496).map(|_| queued(&slots)).collect();
+        let mut waiters: Vec<_> = (SLOTS_MIN..500).map(|_| queued(&slots)).collect();
         let more: Vec<_> = waiters.iter_mut().filter_map(|slot| slot.try_recv().ok()).collect();
         assert_eq!(SLOTS_MIN + more.len(), 100);
     }
