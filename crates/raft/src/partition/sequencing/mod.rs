@@ -4,6 +4,7 @@
 //! (KIP-98). This task does its I/O: it receives requests, proposes entries and returns the
 //! results. On a follower, it rejects every request.
 
+mod in_flight;
 mod openraft_calls;
 pub(crate) mod queue;
 pub(crate) mod requests;
@@ -14,9 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
 use smallvec::SmallVec;
 use tidelog_log as log;
 use tidelog_state::partition::{
@@ -28,6 +26,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use tracing::{debug, error};
 
+use self::in_flight::{InFlight, Proposed};
 use self::openraft_calls::{machine, propose};
 use self::queue::AppendQueue;
 use self::requests::{Append, AppendKind, Appended, ControlRequest, ProposeError, Reply};
@@ -58,10 +57,6 @@ const ENTRY_BATCHES_MAX: usize = 256;
 /// because the quorum is not responding. The pause starts once all entries in flight have finished.
 const RESTART_PAUSE: Duration = Duration::from_millis(20);
 
-/// A future for the result of a proposed entry. It yields the entry's sequence number within the
-/// term, the size of the entry's batches, and the outcome.
-type Settled = BoxFuture<'static, (u64, usize, Settlement)>;
-
 /// The state of the sequencer task.
 pub(crate) struct SequencerTask {
     replica: Replica,
@@ -74,8 +69,7 @@ pub(crate) struct SequencerTask {
     steady_clock: SteadyClock,
     /// The batches that were accepted and will be proposed together as the next Raft entry.
     open: Open,
-    in_flight: FuturesUnordered<Settled>,
-    bytes_in_flight: usize,
+    in_flight: InFlight,
     /// The callers that wait for the result of each accepted batch, by batch id. If a producer
     /// retries a batch, the retry waits under the original's id, with the `bool` set to `true`.
     waiting: BTreeMap<u64, SmallVec<[(Reply, bool); 1]>>,
@@ -117,8 +111,7 @@ impl SequencerTask {
             sequencer: None,
             steady_clock: SteadyClock::default(),
             open: Open::default(),
-            in_flight: FuturesUnordered::new(),
-            bytes_in_flight: 0,
+            in_flight: InFlight::default(),
             waiting: BTreeMap::new(),
         }
     }
@@ -135,7 +128,7 @@ impl SequencerTask {
                 Some(State::Draining | State::Drained) => false,
             };
             let takes_batches =
-                takes && !self.background.must_wait(self.replica.group, self.bytes_in_flight);
+                takes && !self.background.must_wait(self.replica.group, self.in_flight.bytes());
             let stalled = state.is_some() && !takes_batches && !self.leadership.borrow().ready;
             let proposes = !stalled && self.has_sequencer();
             tokio::select! {
@@ -146,14 +139,7 @@ impl SequencerTask {
                     }
                     self.follow().await;
                 }
-                Some((ordinal, bytes, settlement)) = self.in_flight.next() => {
-                    self.bytes_in_flight -= bytes;
-                    assert!(
-                        !self.in_flight.is_empty() || self.bytes_in_flight == 0,
-                        "the count of bytes in flight must be 0 when no entry is in flight"
-                    );
-                    self.settle(ordinal, settlement);
-                }
+                (ordinal, settlement) = self.in_flight.next() => self.settle(ordinal, settlement),
                 () = sleep(RESTART_PAUSE), if state == Some(State::Drained) => self.restart().await,
                 Some(control) = self.controls.recv(), if takes || stalled => {
                     if stalled { control.reject(self.rejection()) } else { self.handle_control(control).await }
@@ -219,7 +205,7 @@ impl SequencerTask {
         }
         // This leader will no longer learn whether its entries in flight commit, so tell their
         // callers that the outcome is unknown.
-        (self.in_flight, self.bytes_in_flight) = (FuturesUnordered::new(), 0);
+        self.in_flight = InFlight::default();
         for (reply, _) in std::mem::take(&mut self.waiting).into_values().flatten() {
             reply.send(Err(ProposeError::Unknown));
         }
@@ -373,14 +359,13 @@ impl SequencerTask {
             original: None,
         });
         let term = sequencer.term();
-        let outcome = propose(self.replica.clone(), proposal, term).await;
-        let (ordinal, bytes) = (sealed.ordinal, open.bytes);
-        self.bytes_in_flight += bytes;
-        self.in_flight.push(Box::pin(async move {
-            let settlement = outcome.await;
-            drop(slot);
-            (ordinal, bytes, settlement)
-        }));
+        let outcome = propose(&self.replica, proposal, term).await;
+        self.in_flight.push(Proposed {
+            ordinal: sealed.ordinal,
+            bytes: open.bytes,
+            outcome,
+            _slot: slot,
+        });
     }
 
     async fn command(&mut self, body: Bytes, reply: oneshot::Sender<Result<(), ProposeError>>) {
@@ -388,8 +373,7 @@ impl SequencerTask {
         let Some(sequencer) = &mut self.sequencer else { return };
         let append_time = sequencer.stamp(now);
         let term = sequencer.term();
-        let outcome =
-            propose(self.replica.clone(), Proposal::Command { append_time, body }, term).await;
+        let outcome = propose(&self.replica, Proposal::Command { append_time, body }, term).await;
         tokio::spawn(async move {
             let answer = match outcome.await {
                 Settlement::Applied(Outcome::Void) | Settlement::Refused => {

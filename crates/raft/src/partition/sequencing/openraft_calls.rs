@@ -21,7 +21,7 @@ pub(super) async fn machine(replica: Replica) -> Option<tidelog_state::partition
 /// even on this node. Resolves when openraft has queued the proposal, and returns a future of its
 /// outcome.
 pub(super) async fn propose(
-    replica: Replica,
+    replica: &Replica,
     proposal: Proposal,
     term: Term,
 ) -> BoxFuture<'static, Settlement> {
