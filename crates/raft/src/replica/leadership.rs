@@ -4,8 +4,9 @@ use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
+use openraft::async_runtime::watch::{RecvError, WatchReceiver};
 use openraft::errors::Fatal;
+use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 use tidelog_log::Log;
 use tidelog_types::{NodeId, RaftGroupId, Term, canary};
@@ -63,6 +64,8 @@ const QUORUM_CHECK: Duration = Duration::from_millis(250);
 /// ready after `QUORUM_SILENCE_MAX`, the interval grows to `QUORUM_CHECK`.
 const READY_CHECK: Duration = Duration::from_millis(10);
 
+type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
+
 /// The state that decides whether a replica's heartbeat and election timers run.
 pub(super) struct Timers {
     pub(super) quiescence: Arc<Quiescence>,
@@ -87,7 +90,8 @@ pub(super) async fn track_leadership(
     let (mut since, mut heartbeats) = (Instant::now(), HeartbeatTimer::new(&raft));
     loop {
         let silence = quorum_silence(&raft, &quiescence);
-        let now = observe(&latest(&server, Clone::clone), &progress, silence, me);
+        let observed = latest(&server, Clone::clone);
+        let now = observe(&observed, &progress, silence, me);
         let before = *sender.borrow();
         debug_assert!(now.term >= before.term, "the term of {group} moved back");
         if now != before {
@@ -121,7 +125,7 @@ pub(super) async fn track_leadership(
         }
         tokio::select! {
             biased;
-            changed = server.changed() => if changed.is_err() { break },
+            changed = server_changed(&mut server, &observed) => if changed.is_err() { break },
             // Watch the applied state, because a new leader can serve clients only after it has
             // applied an entry of its own term.
             changed = progress.changed(), if leads && !now.ready => if changed.is_err() { break },
@@ -144,6 +148,25 @@ pub(super) async fn track_leadership(
     let Some(failure) = failure(&raft) else { return Vec::new() };
     error!(%group, failure, "replica failed and is offline");
     if was_leader { latest(&raft.metrics(), |metrics| successors(metrics, me)) } else { Vec::new() }
+}
+
+/// Waits until the vote, role, leader or membership differs from `observed`. The metrics also hold
+/// the time of the leader's last message, so on a follower they change with every entry.
+async fn server_changed(
+    server: &mut WatchReceiverOf<TypeConfig, ServerMetrics>,
+    observed: &ServerMetrics,
+) -> Result<(), RecvError> {
+    let is_same = |now: &ServerMetrics| {
+        (now.vote, now.state, now.current_leader)
+            == (observed.vote, observed.state, observed.current_leader)
+            && now.membership_config.log_id() == observed.membership_config.log_id()
+    };
+    loop {
+        server.changed().await?;
+        if !latest(server, is_same) {
+            return Ok(());
+        }
+    }
 }
 
 /// Returns why openraft stopped, or `None` if it was shut down on request. Call it only after
@@ -184,7 +207,7 @@ fn check_delay(now: Leadership, silence: Duration, age: Duration) -> Duration {
 }
 
 fn observe(
-    server: &openraft::metrics::RaftServerMetrics<TypeConfig>,
+    server: &ServerMetrics,
     progress: &watch::Receiver<Progress>,
     silence: Duration,
     me: NodeId,
