@@ -16,6 +16,8 @@ use tidelog_types::batch::Info;
 use tidelog_types::canary;
 use tidelog_types::{LogIndex, LogPosition, NodeId, Term, Timestamp};
 
+use crate::runtime::Runtime;
+
 /// The type configuration of all Raft groups, so that openraft is compiled only once. Each kind of
 /// Raft group uses its own variants of `Proposal` and `Outcome`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +41,7 @@ impl RaftTypeConfig for TypeConfig {
     type Entry = Entry;
     type Responder<T: OptionalSend + 'static> = impls::ProgressResponder<Self, T>;
     type Batch<T: OptionalSend + 'static> = impls::InlineBatch<T>;
-    type AsyncRuntime = impls::TokioRuntime;
+    type AsyncRuntime = Runtime;
     type ErrorSource = impls::BoxedErrorSource;
 }
 

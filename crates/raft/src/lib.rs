@@ -112,6 +112,7 @@
 //! | `store` | openraft's log storage and state machine |
 //! | `throttle` | Rate limits for background work |
 //! | `config` | openraft's types and settings |
+//! | `runtime` | The async runtime that openraft runs on |
 //! | `environment` | Clock, executor and ticker |
 //!
 //! Each module imports only from the rows below it.
@@ -125,6 +126,7 @@ mod metadata;
 mod node;
 mod partition;
 mod replica;
+mod runtime;
 mod sources;
 mod store;
 mod throttle;

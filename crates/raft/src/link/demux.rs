@@ -16,14 +16,13 @@ use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::raft_response::Body as ResponseBody;
 use tidelog_proto::v1::{self, RaftRequest, RaftResponse};
 use tidelog_types::{LogIndex, NodeId, RaftGroupId, Term};
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::server::{Host, RequestHandler, not_here};
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, Proposal, TypeConfig};
+use crate::runtime::mpsc;
 use crate::store::disk_space::DiskSpace;
 
 /// The minimum size at which [`Demux`] prunes its map of outstanding calls per Raft group. Pruning
@@ -41,7 +40,7 @@ pub(super) struct Demux {
     /// The calling node.
     from: NodeId,
     groups: Arc<dyn Host>,
-    responses: mpsc::UnboundedSender<RaftResponse>,
+    responses: mpsc::Sender<RaftResponse>,
     streams: HashMap<u64, mpsc::Sender<AppendEntriesRequest<TypeConfig>>>,
     calls: JoinSet<()>,
     /// Counts each Raft group's outstanding calls. Every call holds a clone of its Raft group's
@@ -63,7 +62,7 @@ impl Demux {
         run: u64,
         from: NodeId,
         groups: Arc<dyn Host>,
-        responses: mpsc::UnboundedSender<RaftResponse>,
+        responses: mpsc::Sender<RaftResponse>,
     ) -> Self {
         let (streams, calls, pending) = (HashMap::new(), JoinSet::new(), HashMap::new());
         let (pending_max, is_control) = (PENDING_MIN, false);
@@ -235,7 +234,7 @@ impl Demux {
 
     fn respond(&self, stream: u64, body: ResponseBody) {
         // This fails only if the caller has disconnected.
-        let _ = self.responses.send(RaftResponse { stream, body: Some(body) });
+        let _ = self.responses.try_send(RaftResponse { stream, body: Some(body) });
     }
 
     fn call(
@@ -249,7 +248,7 @@ impl Demux {
             let body = reply.await.unwrap_or_else(ResponseBody::Unavailable);
             drop(pending);
             // This fails only if the caller has disconnected.
-            let _ = responses.send(RaftResponse { stream, body: Some(body) });
+            let _ = responses.try_send(RaftResponse { stream, body: Some(body) });
         });
     }
 
@@ -262,7 +261,7 @@ impl Demux {
     ) {
         let sender = self.streams.entry(stream).or_insert_with(|| {
             let (sender, requests) = mpsc::channel(STREAM_WINDOW * 2);
-            let results = handler.append(Box::pin(ReceiverStream::new(requests)));
+            let results = handler.append(Box::pin(requests));
             let responding = respond_to_appends(stream, results, self.responses.clone());
             self.calls.spawn(async move {
                 responding.await;
@@ -282,14 +281,14 @@ impl Demux {
 async fn respond_to_appends(
     stream: u64,
     mut results: BoxStream<'static, Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>>,
-    responses: mpsc::UnboundedSender<RaftResponse>,
+    responses: mpsc::Sender<RaftResponse>,
 ) {
     while let Some(result) = results.next().await {
         let body = match result {
             Ok(result) => wire::append_response_out(result),
             Err(fatal) => ResponseBody::Unavailable(fatal.to_string()),
         };
-        if responses.send(RaftResponse { stream, body: Some(body) }).is_err() {
+        if responses.try_send(RaftResponse { stream, body: Some(body) }).is_err() {
             return;
         }
     }

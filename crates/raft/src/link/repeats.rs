@@ -5,10 +5,10 @@ use std::time::Duration;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::{EndStream, RaftRequest};
 use tidelog_types::repeats;
-use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::session::Queued;
+use crate::runtime::mpsc;
 
 /// How long to wait before sending a duplicate request, in milliseconds. Successive duplicates
 /// cycle through these values.
@@ -16,20 +16,19 @@ const DELAYS_MS: [u64; 7] = [1, 400, 5, 3_000, 30, 1_000, 100];
 
 /// If fault injection calls for a duplicate, sends `request` again after a delay. The duplicate
 /// uses the stream id `stream`, whose responses are ignored.
-pub(super) fn repeat(queue: &mpsc::UnboundedSender<Queued>, request: &RaftRequest, stream: u64) {
+pub(super) fn repeat(queue: &mpsc::Sender<Queued>, request: &RaftRequest, stream: u64) {
     let is_asked =
         !matches!(request.body, Some(RequestBody::End(_) | RequestBody::Probe(_)) | None);
     let Some(number) = is_asked.then(repeats::is_due).flatten() else { return };
     let delay = DELAYS_MS[number as usize % DELAYS_MS.len()];
-    let (queue, group) = (queue.downgrade(), request.group.clone());
+    let (queue, group) = (queue.clone(), request.group.clone());
     let request = RaftRequest { stream, ..request.clone() };
     tokio::spawn(async move {
         sleep(Duration::from_millis(delay)).await;
-        let Some(queue) = queue.upgrade() else { return };
         let end = RaftRequest { group, stream, body: Some(RequestBody::End(EndStream {})) };
         for request in [request, end] {
             // The connection may have closed in the meantime.
-            drop(queue.send(Queued::small(request)));
+            drop(queue.try_send(Queued::small(request)));
         }
     });
 }

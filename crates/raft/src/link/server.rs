@@ -10,26 +10,25 @@ use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteResponse};
 use tidelog_log::{Checkpoint, Log};
 use tidelog_proto::v1::raft_service_server::RaftService;
-use tidelog_proto::v1::{self, ExchangeResponse, RaftResponse};
+use tidelog_proto::v1::{self, ExchangeResponse};
 use tidelog_types::{BrokerId, LogIndex, LogPosition, NodeId, RaftGroupId, Term, Timestamp};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::debug;
 
+use super::batches::batches;
 use super::demux::Demux;
 use super::heartbeat_tracker::HeartbeatTracker;
 use super::peers::Peers;
 use super::wire::Candidacy;
-use super::{REQUESTS_PER_MESSAGE, read_log, wire};
+use super::{read_log, wire};
 use crate::config::{TypeConfig, Vote};
 use crate::environment::executor::Executor;
+use crate::runtime::mpsc;
 use crate::store::disk_space::DiskSpace;
-
-/// The maximum number of response messages queued for HTTP/2.
-const MESSAGES_AHEAD: usize = 4;
 
 /// The maximum size of a checkpoint received from a peer.
 pub(super) const SNAPSHOT_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -222,9 +221,7 @@ impl RaftServer {
         // outstanding request. An append stream has at most `STREAM_WINDOW` outstanding requests,
         // and all other responses are small. If the calling broker stops reading responses, its
         // liveness probes time out and it closes the connection.
-        let (responses, receiver) = mpsc::unbounded_channel();
-        let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
-        tokio::spawn(gather(receiver, messages));
+        let (responses, queued) = mpsc::channel(mpsc::UNBOUNDED);
         tokio::spawn(async move {
             let mut demux = Demux::new(run, from, Arc::clone(&groups), responses);
             loop {
@@ -247,7 +244,7 @@ impl RaftServer {
                 }
             }
         });
-        Ok(Box::pin(ReceiverStream::new(outgoing)))
+        Ok(Box::pin(batches(queued, |_| 0).map(|responses| Ok(ExchangeResponse { responses }))))
     }
 
     /// Checks the caller's identity. Rejects a caller that was declared permanently lost, or that
@@ -379,20 +376,4 @@ impl RaftService for RaftServer {
 
 pub(super) fn not_here(group: RaftGroupId) -> String {
     format!("this broker has no open replica of {group}")
-}
-
-/// Batches the queued Raft responses into gRPC messages to the peer, until either channel closes.
-async fn gather(
-    mut receiver: mpsc::UnboundedReceiver<RaftResponse>,
-    messages: mpsc::Sender<Result<ExchangeResponse, Status>>,
-) {
-    loop {
-        let mut responses = Vec::new();
-        if receiver.recv_many(&mut responses, REQUESTS_PER_MESSAGE).await == 0 {
-            return;
-        }
-        if messages.send(Ok(ExchangeResponse { responses })).await.is_err() {
-            return;
-        }
-    }
 }

@@ -10,17 +10,15 @@ use tidelog_proto::v1::{
     ExchangeRequest, ExchangeResponse, RaftRequest, RaftResponse, StreamHello,
 };
 use tidelog_types::sync::MutexExt;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use super::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_TARGET, REQUESTS_PER_MESSAGE};
-
-/// The maximum number of request messages queued for HTTP/2.
-const MESSAGES_AHEAD: usize = 2;
+use super::batches::batches;
+use super::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::runtime::mpsc;
 
 /// The stream has closed. The caller should retry on the next connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,20 +30,20 @@ pub(crate) struct ConnectionLost;
 #[derive(Debug)]
 enum Waiter {
     Call(oneshot::Sender<RaftResponse>),
-    Stream(mpsc::UnboundedSender<RaftResponse>),
+    Stream(mpsc::Sender<RaftResponse>),
 }
 
 /// One gRPC stream to a peer, shared by all Raft groups. Dropping the last handle closes it.
 #[derive(Debug)]
 pub(crate) struct Session {
-    queue: mpsc::UnboundedSender<Queued>,
+    queue: mpsc::Sender<Queued>,
     /// `None` after the stream has closed, so that later calls fail immediately.
     waiters: Mutex<Option<HashMap<u64, Waiter>>>,
     next_stream: AtomicU64,
     budget: Arc<Semaphore>,
     last_heard: Mutex<Instant>,
     ended: Notify,
-    tasks: Mutex<Vec<AbortHandle>>,
+    reader: Mutex<Option<AbortHandle>>,
 }
 
 #[derive(Debug)]
@@ -65,7 +63,7 @@ impl Queued {
 }
 
 impl Session {
-    /// Opens a stream on `channel` and starts its reader and writer tasks. When the stream closes,
+    /// Opens a stream on `channel` and starts its reader task. When the stream closes,
     /// all outstanding calls fail and [`Session::ended`] completes.
     pub(crate) async fn open(
         channel: Channel,
@@ -74,13 +72,14 @@ impl Session {
         // This queue needs no bound of its own. `budget` limits the queued log entries to
         // `LINK_BYTES_MAX` bytes, and other requests are small. If the queue stops draining, the
         // liveness probes time out and the connection is closed.
-        let (queue, queued) = mpsc::unbounded_channel();
-        let (messages, outgoing) = mpsc::channel(MESSAGES_AHEAD);
+        let (queue, queued) = mpsc::channel::<Queued>(mpsc::UNBOUNDED);
         let first = ExchangeRequest { hello: Some(hello), requests: Vec::new() };
-        // This cannot fail: the channel is new and empty.
-        let _ = messages.try_send(first);
-
-        let exchange = EXCHANGE.call(channel, ReceiverStream::new(outgoing), MESSAGE_BYTES_MAX);
+        let messages = batches(queued, |queued| queued.bytes).map(|batch| ExchangeRequest {
+            hello: None,
+            requests: batch.into_iter().map(|queued| queued.request).collect(),
+        });
+        let exchange =
+            EXCHANGE.call(channel, tokio_stream::once(first).chain(messages), MESSAGE_BYTES_MAX);
         let responses = exchange.await?;
 
         let session = Arc::new(Self {
@@ -90,11 +89,10 @@ impl Session {
             budget: Arc::new(Semaphore::new(LINK_BYTES_MAX)),
             last_heard: Mutex::new(Instant::now()),
             ended: Notify::new(),
-            tasks: Mutex::default(),
+            reader: Mutex::default(),
         });
-        let writer = tokio::spawn(write(queued, messages)).abort_handle();
         let reader = tokio::spawn(read(Arc::downgrade(&session), responses)).abort_handle();
-        session.tasks.locked().extend([writer, reader]);
+        *session.reader.locked() = Some(reader);
         Ok(session)
     }
 
@@ -126,7 +124,7 @@ impl Session {
     pub(crate) fn stream(self: &Arc<Self>, group: Vec<u8>) -> AppendStream {
         // This channel never holds more than `STREAM_WINDOW` responses, because the peer sends one
         // per outstanding request.
-        let (responses, receiver) = mpsc::unbounded_channel();
+        let (responses, receiver) = mpsc::channel(mpsc::UNBOUNDED);
         let stream = self.register(Waiter::Stream(responses));
         let registered = Registered { session: Arc::clone(self), stream };
         AppendStream { registered, group: group.into(), receiver }
@@ -153,7 +151,7 @@ impl Session {
             &request,
             self.next_stream.fetch_add(1, Ordering::Relaxed),
         );
-        self.queue.send(Queued { request, bytes, _permit: permit }).map_err(|_| ConnectionLost)
+        self.queue.try_send(Queued { request, bytes, _permit: permit }).map_err(|_| ConnectionLost)
     }
 
     /// Fails all outstanding and future calls.
@@ -161,8 +159,9 @@ impl Session {
         self.budget.close();
         *self.waiters.locked() = None;
         self.ended.notify_one();
-        for task in self.tasks.locked().drain(..) {
-            task.abort();
+        self.queue.close();
+        if let Some(reader) = self.reader.locked().take() {
+            reader.abort();
         }
     }
 }
@@ -186,7 +185,7 @@ async fn read(session: Weak<Session>, mut responses: tonic::Streaming<ExchangeRe
         for response in message.responses {
             match waiters.get(&response.stream) {
                 // The waiter may have been dropped in the meantime.
-                Some(Waiter::Stream(responses)) => drop(responses.send(response)),
+                Some(Waiter::Stream(responses)) => drop(responses.try_send(response)),
                 Some(Waiter::Call(_)) => {
                     if let Some(Waiter::Call(call)) = waiters.remove(&response.stream) {
                         drop(call.send(response));
@@ -198,31 +197,6 @@ async fn read(session: Weak<Session>, mut responses: tonic::Streaming<ExchangeRe
     }
     if let Some(session) = session.upgrade() {
         session.close();
-    }
-}
-
-/// Batches queued requests into stream messages, without waiting for more to arrive.
-async fn write(
-    mut queued: mpsc::UnboundedReceiver<Queued>,
-    messages: mpsc::Sender<ExchangeRequest>,
-) {
-    let mut ready = Vec::with_capacity(REQUESTS_PER_MESSAGE);
-    while queued.recv_many(&mut ready, REQUESTS_PER_MESSAGE).await > 0 {
-        let mut message = ExchangeRequest::default();
-        let mut bytes = 0;
-        for item in ready.drain(..) {
-            if bytes > 0 && bytes + item.bytes > MESSAGE_BYTES_TARGET {
-                if messages.send(std::mem::take(&mut message)).await.is_err() {
-                    return;
-                }
-                bytes = 0;
-            }
-            bytes += item.bytes;
-            message.requests.push(item.request);
-        }
-        if messages.send(message).await.is_err() {
-            return;
-        }
     }
 }
 
@@ -247,7 +221,7 @@ impl Drop for Registered {
 pub(crate) struct AppendStream {
     registered: Registered,
     group: bytes::Bytes,
-    receiver: mpsc::UnboundedReceiver<RaftResponse>,
+    receiver: mpsc::Receiver<RaftResponse>,
 }
 
 impl AppendStream {
@@ -267,7 +241,7 @@ impl AppendStream {
 
     /// Returns the next response, or `ConnectionLost` if the connection has closed. Cancel safe.
     pub(crate) async fn next_response(&mut self) -> Result<RaftResponse, ConnectionLost> {
-        self.receiver.recv().await.ok_or(ConnectionLost)
+        self.receiver.next().await.ok_or(ConnectionLost)
     }
 }
 
