@@ -1,5 +1,6 @@
 //! The reading half of a Kafka consumer: its positions, long polls and offset lookups.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,12 +13,15 @@ use tidelog_kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTop
 use tidelog_kafka::messages::offset_for_leader_epoch::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use tidelog_kafka::messages::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use tidelog_kafka::messages::{
+    FetchRequest, FetchResponse, ListOffsetsRequest, OffsetForLeaderEpochRequest,
+};
 use tidelog_kafka::{ApiKey, code};
 use tidelog_types::batch::{self, BatchKind, BatchView};
 use tokio::time::sleep;
 
 use super::client::{BACKOFF, Client, Leader, REQUEST_TIMEOUT};
+use super::fetch_session::FetchSession;
 use crate::dice::Dice;
 use crate::history::Place;
 use crate::workload::Failure;
@@ -57,6 +61,8 @@ pub(super) struct Fetcher<'a> {
     /// Whether the last poll left records unread.
     is_behind: bool,
     polls: usize,
+    /// The session with each broker, by its address, or `None` if this fetcher uses no sessions.
+    sessions: Option<RefCell<BTreeMap<String, FetchSession>>>,
 }
 
 impl<'a> Fetcher<'a> {
@@ -71,7 +77,16 @@ impl<'a> Fetcher<'a> {
         };
         let partition_max_bytes = dice.pick(&[16 << 10, 1 << 20]);
         let positions = BTreeMap::new();
-        Self { client, positions, template, partition_max_bytes, is_behind: false, polls: 0 }
+        let sessions = dice.percent(70).then(RefCell::default);
+        Self {
+            client,
+            positions,
+            template,
+            partition_max_bytes,
+            is_behind: false,
+            polls: 0,
+            sessions,
+        }
     }
 
     /// Makes the fetcher skip aborted records and wait for open transactions.
@@ -132,7 +147,8 @@ impl<'a> Fetcher<'a> {
                 ..Default::default()
             });
         }
-        let epochs: Vec<_> = partitions.iter().map(|it| it.current_leader_epoch).collect();
+        let mut epochs: BTreeMap<_, _> =
+            partitions.iter().map(|asked| (asked.partition, asked.current_leader_epoch)).collect();
         let topic = FetchTopic {
             topic: self.client.topic.into(),
             topic_id: self.client.topic_id(),
@@ -140,16 +156,49 @@ impl<'a> Fetcher<'a> {
         };
         // A poll waits for all leaders, so an idle one must not hold back a partition with a backlog.
         let max_wait_ms = if self.is_behind { 0 } else { self.template.max_wait_ms };
-        let request = FetchRequest { max_wait_ms, topics: vec![topic], ..self.template.clone() };
-        let within = REQUEST_TIMEOUT + Duration::from_millis(max_wait_ms as u64);
-        let response = self.client.call(address, &request, within).await?;
-        self.client.succeeded(ApiKey::Fetch, response.error_code, &[]);
+        let mut request =
+            FetchRequest { max_wait_ms, topics: vec![topic], ..self.template.clone() };
+        let response = self.call(address, &mut request).await?;
         for broker in &response.node_endpoints {
             self.client.learn_address(broker.node_id, &broker.host, broker.port);
         }
+        let is_incremental = request.session_epoch > 0;
+        self.client.count("incremental fetches", is_incremental.into());
+        if is_incremental && response.responses.is_empty() {
+            return Some(Vec::new());
+        }
         let partitions = self.client.only(ApiKey::Fetch, response.responses)?.partitions;
-        self.client.has_entries(ApiKey::Fetch, partitions.len(), led.len());
-        Some(partitions.into_iter().zip(epochs).collect())
+        if !is_incremental {
+            self.client.has_entries(ApiKey::Fetch, partitions.len(), led.len());
+        }
+        let with_epoch = |data: PartitionData| {
+            let epoch = epochs.remove(&data.partition_index);
+            if epoch.is_none() {
+                self.client.malformed("Fetch lists a partition twice, or one that is not wanted");
+            }
+            Some((data, epoch?))
+        };
+        partitions.into_iter().map(with_epoch).collect()
+    }
+
+    /// Sends a full `request`, or in a session only its changes. Any failure ends the session.
+    async fn call(&self, address: &str, request: &mut FetchRequest) -> Option<FetchResponse> {
+        let sessions = self.sessions.as_ref();
+        let mut session = sessions.map(|all| all.borrow_mut().remove(address).unwrap_or_default());
+        if let Some(session) = &mut session {
+            session.reduce(request);
+        }
+        let within = REQUEST_TIMEOUT + Duration::from_millis(request.max_wait_ms as u64);
+        let response = self.client.call(address, &*request, within).await?;
+        // Another request may have lost the connection, and the session with it.
+        let retriable = (request.session_epoch > 0).then_some(code::FETCH_SESSION_ID_NOT_FOUND);
+        self.client
+            .succeeded(ApiKey::Fetch, response.error_code, retriable.as_slice())
+            .then_some(())?;
+        if let Some((all, next)) = sessions.zip(session.and_then(|last| last.after(&response))) {
+            all.borrow_mut().insert(address.to_owned(), next);
+        }
+        Some(response)
     }
 
     /// After a leader change, asks where the epoch of the last batch ends (KIP-320). An end below

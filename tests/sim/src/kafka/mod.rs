@@ -25,6 +25,7 @@ mod client;
 mod connection;
 mod consumer_protocol;
 mod coordinator;
+mod fetch_session;
 mod fetcher;
 mod member;
 mod producer;
