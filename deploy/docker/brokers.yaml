@@ -21,7 +21,7 @@ x-broker: &broker
   security_opt: ["no-new-privileges:true"]
   ulimits:
     nofile: {soft: 16384, hard: 16384}
-  # A broker uses at most 2660 MiB with 128 connections, plus 1 MiB per replica (docs/limits.md).
+  # A broker uses at most 2724 MiB with 128 connections, plus 1 MiB per replica (docs/limits.md).
   mem_limit: 4g
   logging:
     driver: json-file

@@ -201,7 +201,7 @@ spec:
               # until the Service `tidelog` is deleted. User:CN=monitor needs Describe on Cluster.
               exec:
                 command: ["/usr/bin/tidelog", "cluster", "pre-stop", "--wait=604800s", "--while-resolves=tidelog"]
-          # A broker uses at most 4620 MiB with the default limits, plus 1 MiB per replica
+          # A broker uses at most 4684 MiB with the default limits, plus 1 MiB per replica
           # (docs/limits.md). The request equals the limit, so the node reserves all of it.
           resources:
             requests: {cpu: "1", memory: 6Gi}

@@ -122,3 +122,46 @@ def test_config_resources_are_listed_by_type(cluster: Cluster, rdkafka: Rdkafka)
         assert {kind: sorted(names) for kind, names in brokers.items()} == {
             "broker": [str(broker) for broker in cluster.ids]
         }
+
+
+def test_a_fetch_session_follows_transactions_pauses_and_seeks(rdkafka: Rdkafka) -> None:
+    topic = rdkafka.create_topic(partitions=12)
+    partitions = [TopicPartition(topic, number) for number in range(12)]
+    producer = rdkafka.producer(transactional_id=unique("session"))
+    producer.init_transactions(TIMEOUT_S)
+    consumer = KafkaConsumer(
+        bootstrap_servers=rdkafka.bootstrap,
+        auto_offset_reset="earliest",
+        isolation_level="read_committed",
+        fetch_max_wait_ms=50,
+    )
+
+    def begin(value: bytes, partition: int) -> None:
+        producer.begin_transaction()
+        producer.produce(topic, value, partition=partition)
+        assert producer.flush(TIMEOUT_S) == 0
+
+    def sees_open_transaction() -> bool:
+        assert not consumer.poll(50)
+        return consumer.highwater(partitions[3]) == 1
+
+    with closing(consumer):
+        consumer.assign(partitions)
+        begin(b"first", 3)
+        wait_until(sees_open_transaction, "the new high watermark")
+        producer.commit_transaction(TIMEOUT_S)
+        assert poll(consumer, 1)[0].value == b"first"
+
+        consumer.pause(partitions[7])
+        begin(b"aborted", 7)
+        producer.abort_transaction(TIMEOUT_S)
+        begin(b"second", 7)
+        producer.commit_transaction(TIMEOUT_S)
+        consumer.seek(partitions[3], 0)
+        assert poll(consumer, 1)[0].value == b"first"
+        consumer.resume(partitions[7])
+        assert poll(consumer, 1)[0].value == b"second"
+
+        # The client has no public way to tell whether it fell back to full fetches.
+        sessions = consumer._fetcher._session_handlers.values()
+        assert any(session.next_metadata.epoch > 1 for session in sessions)

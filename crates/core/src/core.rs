@@ -30,7 +30,7 @@ use crate::queues::QueueRuntime;
 use crate::schemas::ParsedSchemas;
 use crate::security::Security;
 use crate::transactions::coordinator::Completions;
-use crate::{GaugeGuard, KafkaCounters, Tls, limits, metrics};
+use crate::{FetchSessions, GaugeGuard, KafkaCounters, Tls, limits, metrics};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
 #[derive(Debug)]
@@ -49,6 +49,7 @@ pub struct Core {
     pub(crate) node: OnceLock<Node>,
     pub(crate) counters: Counters,
     kafka_counters: KafkaCounters,
+    fetch_sessions: FetchSessions,
     /// The controller's replacements of brokers that have lost their disks.
     pub(crate) replacements: Replacements,
     /// The sessions of consumer group members.
@@ -127,6 +128,7 @@ impl Core {
             schemas: Arc::default(),
             activity: Activity::default(),
             in_flight: Budget::new(in_flight.bytes()),
+            fetch_sessions: FetchSessions::new(fetched.bytes()),
             fetched: Budget::new(fetched.bytes()),
             subscribed: Budget::new(limits::SUBSCRIBE_BYTES_MAX),
             received: Budget::new(received.bytes()),
@@ -242,6 +244,11 @@ impl Core {
     /// The counters of the Kafka listener.
     pub const fn kafka_counters(&self) -> &KafkaCounters {
         &self.kafka_counters
+    }
+
+    /// The ids and the memory of Kafka clients' fetch sessions.
+    pub const fn fetch_sessions(&self) -> &FetchSessions {
+        &self.fetch_sessions
     }
 
     /// The memory budget for partially received requests and large unsent responses.

@@ -131,6 +131,7 @@ pub use endpoint::{Endpoint, ListenerId, ListenerName};
 pub use environment::{Environment, LogFilter, software};
 pub use fetch::lookup::{Found, Lookup};
 pub use fetch::reader::{Fetched, READ_BYTES_MIN, Reader, Start};
+pub use fetch::sessions::FetchSessions;
 pub use formats::{Format, formats};
 pub use groups::kafka as kafka_groups;
 pub use identity::{Identity, IdentityError};

@@ -25,7 +25,7 @@ storage:
   # The default is the cluster's default class.
   className: ""
 
-# A broker uses at most 4620 MiB with the default limits, plus 1 MiB per replica (docs/limits.md).
+# A broker uses at most 4684 MiB with the default limits, plus 1 MiB per replica (docs/limits.md).
 resources:
   requests: {cpu: "1", memory: 6Gi}
   limits: {memory: 6Gi}

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::connection::{Pending, Response};
+use super::fetch::FetchSessionSlot;
 use super::produce::Producer;
 use super::receive::{Closed, Frames, Rejection, UNRESERVED_BYTES, reserve};
 use super::sasl::Sasl;
@@ -39,6 +40,7 @@ pub(super) struct Incoming {
     pub(super) client_id: String,
     client_host: Arc<str>,
     authenticate_by: Instant,
+    fetch_session: FetchSessionSlot,
     share_session: SessionSlot,
 }
 
@@ -74,6 +76,7 @@ impl Incoming {
             client_id,
             client_host,
             authenticate_by,
+            fetch_session: FetchSessionSlot::default(),
             share_session,
         }
     }
@@ -220,6 +223,7 @@ impl Incoming {
             session,
             version,
             client_host: Arc::clone(&self.client_host),
+            fetch_session: self.fetch_session.clone(),
             share_session: self.share_session.clone(),
         })
     }

@@ -57,6 +57,7 @@ struct Context {
     version: i16,
     /// The client's IP address after a slash, as Kafka's tools show it. Empty if it is unknown.
     client_host: Arc<str>,
+    fetch_session: fetch::FetchSessionSlot,
     share_session: share::SessionSlot,
 }
 

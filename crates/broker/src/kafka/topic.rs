@@ -19,7 +19,7 @@ pub(super) struct Topic {
 
 impl Topic {
     pub(super) fn resolve(session: &Session, version: i16, name: &str, Uuid(id): Uuid) -> Self {
-        if version < BY_ID_FROM {
+        if !names_by_id(version) {
             return Self { name: Some(name.to_owned()), id: String::new() };
         }
         let name = session.topic_name(TopicId(id)).map(|name| name.to_string());
@@ -35,6 +35,11 @@ impl Topic {
             || Error::new(ErrorCode::UnknownTopicId, format!("no topic has id {}", self.id));
         partition(self.name.as_deref().ok_or_else(unknown)?, index, &self.id)
     }
+}
+
+/// Whether this version of `Produce` or `Fetch` names topics by id.
+pub(super) const fn names_by_id(version: i16) -> bool {
+    version >= BY_ID_FROM
 }
 
 /// Builds a partition reference from a topic name, Kafka's signed partition index and a topic id.

@@ -6,8 +6,10 @@
 //! | `records` | `FetchRecords`, which decodes them for the client, on any broker |
 //! | `offsets` | `ListOffsets` |
 //! | `lookup` | the offset lookups of Kafka clients |
+//! | `sessions` | the ids and the memory of their fetch sessions |
 
 pub(crate) mod lookup;
 pub(crate) mod offsets;
 pub(crate) mod reader;
 pub(crate) mod records;
+pub(crate) mod sessions;

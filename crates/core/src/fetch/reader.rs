@@ -363,6 +363,24 @@ impl Reader {
         changed.map_err(|_| self.cluster.not_leader(self.replica.group))
     }
 
+    /// Completes once the partition or the caller's access has changed since the last read. Unlike
+    /// the reader, the future does not keep the replica's files open.
+    pub fn next_change(&self) -> impl Future<Output = ()> + Send + use<> {
+        let session = self.session.clone();
+        let mut leadership = self.leadership.clone();
+        let mut access = self.access.clone();
+        let mut changes = self.changes.clone();
+        async move {
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                _ = leadership.changed() => {}
+                () = session.stopped() => {}
+                () = access.changed(&session) => {}
+            }
+        }
+    }
+
     /// Waits until there are records or `deadline` passes. If disk reads are being throttled, also
     /// waits until the next read is allowed.
     pub(super) async fn wait_for_records(&mut self, deadline: Instant) {

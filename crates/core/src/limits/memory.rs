@@ -62,7 +62,11 @@ pub(super) const SUBSCRIPTIONS_BYTES: u64 = (SUBSCRIBE_BYTES_MAX
 #[must_use]
 pub fn total_memory_bytes_max(settings: &Settings) -> u64 {
     let amqp_transactions = settings.amqp.bind.as_ref().map(|_| settings.limits.receive_bytes.0);
-    memory_bytes_max(settings) + tls_bytes(settings) + amqp_transactions.unwrap_or_default()
+    let fetch_sessions = settings.kafka.bind.as_ref().map(|_| settings.limits.fetch_bytes.0);
+    memory_bytes_max(settings)
+        + tls_bytes(settings)
+        + amqp_transactions.unwrap_or_default()
+        + fetch_sessions.unwrap_or_default()
 }
 
 /// The buffers of all TLS connections. The listeners for clients share `limits.connections`.
@@ -78,7 +82,8 @@ fn tls_bytes(settings: &Settings) -> u64 {
     ((clients + others) * tidelog_tls::CONNECTION_BYTES) as u64
 }
 
-/// Like [`total_memory_bytes_max`], for a broker without TLS and without an AMQP listener.
+/// Like [`total_memory_bytes_max`], for a broker without TLS and without a Kafka or AMQP
+/// listener.
 #[must_use]
 pub fn memory_bytes_max(config: &Config) -> u64 {
     let limits = &config.limits;

@@ -340,6 +340,12 @@ pub const KAFKA_PIPELINE_MAX: usize = 128;
 /// The size at which a Kafka fetch response is full, in bytes.
 pub const KAFKA_FETCH_BYTES_MAX: usize = 16 << 20;
 
+/// The most partitions in one Kafka fetch session.
+pub const FETCH_SESSION_PARTITIONS_MAX: usize = 8192;
+
+/// The memory of one partition in a Kafka fetch session, in bytes.
+pub const FETCH_SESSION_PARTITION_BYTES: usize = 2 << 10;
+
 /// The most invalid records of one batch that a Kafka produce response names.
 pub const RECORD_ERRORS_MAX: usize = 1_000;
 

@@ -44,6 +44,7 @@ These limits bound a broker's memory. The maximum is the sum of:
 - `storage.tail_cache`, and {} for entries that wait for a slow disk
 - {IN_FLIGHT_COPIES} x `limits.in_flight_bytes`, {FETCH_COPIES} x `limits.fetch_bytes` and `limits.receive_bytes`
 - `limits.receive_bytes` again for uncommitted messages, if the AMQP listener is on
+- `limits.fetch_bytes` again for fetch sessions, if the Kafka listener is on
 - an HTTP/2 window or Kafka buffers of {} for each of `limits.connections`
 - {} for each connection that a listener with TLS allows, including the internal one
 - {} for each of `limits.calls`, and {} for each of `limits.fetch_streams`

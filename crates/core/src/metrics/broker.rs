@@ -28,7 +28,7 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.one(&m::FETCH_STREAMS, c.fetch_streams.value());
     page.one(&m::FETCHED_BYTES, core.fetched.used());
 
-    core.kafka_counters().show(page);
+    core.kafka_counters().show(page, core.fetch_sessions());
 
     let software = &core.env.software;
     page.many(&m::BUILD_INFO, [([software.version(), software.commit()], 1)]);

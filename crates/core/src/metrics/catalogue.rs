@@ -81,6 +81,7 @@ families! {
     }
     "Kafka listener" {
         KAFKA_CONNECTIONS: Gauge "tidelog_kafka_connections" [], "Open connections of Kafka clients.";
+        KAFKA_FETCH_SESSION_BYTES: Gauge "tidelog_kafka_fetch_session_bytes" [], "Memory of Kafka fetch sessions. At limits.fetch_bytes, further consumers fetch without a session.";
         KAFKA_REQUESTS: Counter "tidelog_kafka_requests_total" ["api"], "Kafka requests, by API. Their records and errors count in the produce and fetch metrics.";
         KAFKA_REJECTED: Counter "tidelog_kafka_rejected_requests_total" [], "Kafka requests that were malformed, truncated, too large or unsupported. Each closed its connection.";
     }

@@ -8,6 +8,7 @@ use tidelog_types::sync::MutexExt;
 
 use super::catalogue as m;
 use super::page::Page;
+use crate::FetchSessions;
 use crate::counters::{Counter, Gauge, GaugeGuard};
 
 /// The counters that the Kafka front end updates.
@@ -34,9 +35,10 @@ impl KafkaCounters {
         self.rejected.add(1);
     }
 
-    pub(super) fn show(&self, page: &mut Page) {
+    pub(super) fn show(&self, page: &mut Page, sessions: &FetchSessions) {
         let requests = self.requests.locked().clone();
         page.one(&m::KAFKA_CONNECTIONS, self.connections.value());
+        page.one(&m::KAFKA_FETCH_SESSION_BYTES, sessions.memory.used());
         page.many(&m::KAFKA_REQUESTS, requests.into_iter().map(|(api, count)| ([api], count)));
         page.one(&m::KAFKA_REJECTED, self.rejected.value());
     }

@@ -14,7 +14,7 @@ use crate::{Error, Session};
 
 /// Notices the events that can take away a session's access. Create it before checking the access,
 /// so that no event is missed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct AccessWatch(Option<watch::Receiver<Option<Arc<SecurityTables>>>>);
 
 impl AccessWatch {

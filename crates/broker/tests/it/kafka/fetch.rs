@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, WAIT_MAX};
 use crate::records::batch;
 
 /// A broker whose partitions each have three batches of two records. Also returns a batch's size.
-async fn filled(partitions: u32) -> (Cluster, Client, i32) {
+pub(super) async fn filled(partitions: u32) -> (Cluster, Client, i32) {
     let cluster = start(1, partitions).await;
     let (mut client, batch) = (Client::connect(&cluster, 1).await, batch(&["a", "b"], None));
     for partition in (0..partitions as i32).flat_map(|partition| [partition; 3]) {

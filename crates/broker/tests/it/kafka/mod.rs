@@ -3,6 +3,7 @@
 mod admin;
 pub(crate) mod client;
 mod fetch;
+pub(crate) mod fetch_sessions;
 mod groups;
 mod metadata;
 mod page;

@@ -16,6 +16,7 @@ use tonic::{Status, Streaming};
 use super::guarded::{ADMIN, Guarded, PASSWORD, Right, code_of, on_topic, plain};
 use crate::cluster::{WAIT_MAX, eventually};
 use crate::kafka::client::{Client, TOPIC};
+use crate::kafka::fetch_sessions::{Consumer, waiting};
 use crate::with;
 
 const CONSUME: [Right; 2] = [on_topic(Read), (Read, ResourceType::Group, "*")];
@@ -101,6 +102,21 @@ async fn deleting_an_acl_a_token_or_a_user_ends_idle_streams_on_every_broker() {
     kafka.expect_close().await;
     assert_eq!(admin.list_acls(ListAclsRequest::default()).await.unwrap().into_inner().acls, []);
     cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_an_acl_fails_the_idle_partitions_of_a_fetch_session() {
+    let cluster = Guarded::start(1, AuthorizationMode::Enforce).await;
+    cluster.user("alice", &CONSUME).await;
+    let mut kafka = Client::connect(&cluster, 1).await;
+    plain(&mut kafka, "alice", PASSWORD).await;
+    let mut consumer = Consumer::open(kafka, &[1]).await;
+    assert_eq!(consumer.next(Default::default()).await, []);
+
+    let request = with!(DeleteAclsRequest { filters: [with!(Acl { name: TOPIC })] });
+    cluster.security(1, ADMIN).await.delete_acls(request).await.unwrap();
+    let denied = consumer.next(waiting()).await.remove(0);
+    assert_eq!(denied.error_code, tidelog_kafka::code::TOPIC_AUTHORIZATION_FAILED);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,6 +11,7 @@ use super::pages::Page;
 fn deployed(connections: u32) -> Settings {
     let mut settings = Settings::default();
     settings.limits.connections = connections;
+    settings.kafka.bind = Some("127.0.0.1:9092".parse().unwrap());
     settings.amqp.bind = Some("127.0.0.1:5672".parse().unwrap());
     let tls = &mut settings.tls;
     for listener in [&mut tls.client, &mut tls.internal, &mut tls.http] {

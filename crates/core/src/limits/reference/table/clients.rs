@@ -23,6 +23,16 @@ pub(super) fn rows() -> Vec<Row> {
             "the rest comes with the next fetch",
         ),
         row(
+            "partitions in one Kafka fetch session",
+            FETCH_SESSION_PARTITIONS_MAX.to_string(),
+            "the client fetches without a session",
+        ),
+        row(
+            "partitions in all Kafka fetch sessions",
+            format!("one per {} of `limits.fetch_bytes`", size(FETCH_SESSION_PARTITION_BYTES)),
+            "the client fetches without a session",
+        ),
+        row(
             "invalid records named per batch in a Kafka produce response",
             RECORD_ERRORS_MAX.to_string(),
             "the rest are not named",

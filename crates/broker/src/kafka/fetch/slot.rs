@@ -1,0 +1,103 @@
+//! One partition of a fetch request.
+
+use std::sync::Arc;
+
+use tidelog_core::{Error, Reader};
+use tidelog_kafka::Uuid;
+use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic};
+use tidelog_types::Offset;
+use tidelog_types::batch::SharedBatch;
+use tidelog_types::transaction::{AbortedSet, Isolation};
+
+use super::size;
+use crate::kafka::Context;
+use crate::kafka::topic::{Topic, leader_epoch};
+
+/// One partition of a fetch request, with the batches read from it so far.
+pub(super) struct Slot {
+    pub(super) key: PartitionKey,
+    pub(super) reader: Result<Reader, Error>,
+    pub(super) batches: Vec<SharedBatch>,
+    pub(super) aborted: AbortedSet,
+    /// How many more bytes may be read before reaching the request's `partition_max_bytes`.
+    pub(super) bytes_left: usize,
+}
+
+/// A topic as the client names it. The request's version decides which field is set.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TopicKey {
+    pub(super) name: Arc<str>,
+    pub(super) id: Uuid,
+}
+
+/// A partition as the client names it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct PartitionKey {
+    pub(super) topic: TopicKey,
+    pub(super) index: i32,
+}
+
+/// The offsets that a response gives for a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Watermarks {
+    log_start: Offset,
+    last_stable: Offset,
+    high: Offset,
+}
+
+impl Slot {
+    /// Opens a reader at the `requested` offset. `topic` is the topic of `key`.
+    pub(super) async fn open(
+        cx: &Context,
+        topic: &Topic,
+        key: PartitionKey,
+        requested: &FetchPartition,
+        isolation: Isolation,
+    ) -> Self {
+        let epoch = leader_epoch(requested.current_leader_epoch);
+        let reader = match topic.partition(key.index) {
+            Ok(at) => cx.session.polling_reader(at, requested.fetch_offset, epoch, isolation).await,
+            Err(error) => Err(error),
+        };
+        let bytes_left = size(requested.partition_max_bytes);
+        Self { key, reader, batches: Vec::new(), aborted: AbortedSet::default(), bytes_left }
+    }
+
+    /// The partition's offsets as of the last read, or `None` after an error.
+    pub(super) fn watermarks(&self) -> Option<Watermarks> {
+        self.reader.as_ref().ok().map(|reader| Watermarks {
+            log_start: reader.retained().start,
+            last_stable: reader.last_stable_offset(),
+            high: reader.high_watermark(),
+        })
+    }
+}
+
+impl TopicKey {
+    pub(super) fn new(name: &str, id: Uuid) -> Self {
+        Self { name: name.into(), id }
+    }
+
+    /// Like `==`, but does not compare a shared name, which a client can make very long.
+    pub(super) fn is(&self, other: &Self) -> bool {
+        self.id == other.id && (Arc::ptr_eq(&self.name, &other.name) || self.name == other.name)
+    }
+
+    pub(super) fn partition(&self, index: i32) -> PartitionKey {
+        PartitionKey { topic: self.clone(), index }
+    }
+}
+
+impl PartitionKey {
+    /// Lists the partitions of a request, in its order.
+    pub(super) fn all_of(topics: &[FetchTopic]) -> Vec<(Self, FetchPartition)> {
+        let mut all = Vec::new();
+        for FetchTopic { topic, topic_id, partitions } in topics {
+            let topic = TopicKey::new(topic, *topic_id);
+            for requested in partitions {
+                all.push((topic.partition(requested.partition), requested.clone()));
+            }
+        }
+        all
+    }
+}
