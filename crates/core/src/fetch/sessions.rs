@@ -23,7 +23,7 @@ impl FetchSessions {
         (self.opened.fetch_add(1, Ordering::Relaxed) % i32::MAX as u32) as i32 + 1
     }
 
-    /// The memory of a session without partitions.
+    /// Returns a reservation of zero bytes for a new session, to pass to [`Self::resize`].
     pub fn empty_reservation(&self) -> Reservation {
         self.memory.empty()
     }

@@ -2,7 +2,7 @@
 //!
 //! One entry passes through many channels on each replica. With many Raft groups, their memory is
 //! rarely in the CPU's caches, so an entry's cost depends on how much of it is touched. Tokio's
-//! channels spend memory to avoid contention between threads, which one Raft group does not have.
+//! channels use extra memory to scale to many threads, but few threads use one Raft group at once.
 //! So [`mpsc`] and [`watch`] replace them (`docs/adr/0052-entry-cost.md`).
 //!
 //! Tasks, timers, locks and one-shot channels are Tokio's, so a paused clock works as usual.

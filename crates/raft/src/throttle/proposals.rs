@@ -170,7 +170,8 @@ impl State {
 }
 
 fn slots_min() -> usize {
-    // A simulated cluster has few partitions, which would never have to take turns.
+    // A simulated cluster has too few partitions to fill `SLOTS_MIN` slots. Lower the limit, so
+    // that the simulator still tests partitions that wait for a slot.
     #[cfg(tidelog_faults)]
     if tidelog_types::cpu_shortage::is_on() {
         return SLOTS_BUSY;

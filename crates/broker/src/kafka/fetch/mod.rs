@@ -26,7 +26,7 @@ pub(super) async fn fetch(
     let session = match cx.fetch_session.take(cx, &request) {
         Ok(Fetch::Full(session)) => {
             poll.run_full(cx, &request).await;
-            // A client that may read nothing must not hold the memory of sessions.
+            // Keep no session if every partition failed, for example because of the ACLs.
             let mut session = session.filter(|_| poll.slots.iter().any(|slot| slot.reader.is_ok()));
             if let Some(session) = &mut session {
                 poll.slots.iter().for_each(|slot| _ = session.settle(slot));

@@ -54,7 +54,8 @@ impl Poll {
         }
     }
 
-    /// Polls the partitions of `session` that are due, or become due meanwhile.
+    /// Serves an incremental fetch. Reads only the partitions of `session` that have unread records
+    /// or an error, or that changed since the last request or change during the wait.
     pub(super) async fn run_incremental(&mut self, cx: &Context, session: &mut FetchSession) {
         loop {
             self.open(cx, session.take_due()).await;

@@ -97,7 +97,7 @@ impl FetchSessionSlot {
             *slot = Some(session);
             return Err(error);
         }
-        // To the client, a session that has outgrown the memory limit was evicted.
+        // If the session now exceeds a limit, drop it and respond as Kafka does after an eviction.
         let updated = session.update(cx.core.fetch_sessions(), request);
         updated.map(|()| Fetch::Incremental(session)).ok_or(code::FETCH_SESSION_ID_NOT_FOUND)
     }
@@ -240,7 +240,8 @@ impl Partition {
     }
 }
 
-/// A session keeps the names that it is given, and compares them in every lookup.
+/// Whether a topic name exceeds the legal length. Such a request gets no session, because a session
+/// stores the names and compares them in every lookup.
 fn has_overlong_name(request: &FetchRequest) -> bool {
     let forgotten = request.forgotten_topics_data.iter().map(|forgotten| &forgotten.topic);
     let mut names = request.topics.iter().map(|named| &named.topic).chain(forgotten);

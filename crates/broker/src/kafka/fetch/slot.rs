@@ -78,7 +78,8 @@ impl TopicKey {
         Self { name: name.into(), id }
     }
 
-    /// Like `==`, but does not compare a shared name, which a client can make very long.
+    /// Like `==`, but skips the comparison of the names if both keys point to the same string.
+    /// Otherwise a very long topic name would be compared once for each of its partitions.
     pub(super) fn is(&self, other: &Self) -> bool {
         self.id == other.id && (Arc::ptr_eq(&self.name, &other.name) || self.name == other.name)
     }
