@@ -112,6 +112,7 @@ pub(crate) async fn approve(
 ) -> Result<Incarnation, Error> {
     check_is_controller(cluster)?;
     let known = registered(cluster, broker)?;
+    check_liveness_is_current(cluster, &known).await?;
     if let Some(incarnation) = running_replacement(cluster, &known) {
         return Ok(incarnation);
     }
@@ -240,6 +241,16 @@ fn registered(cluster: &Cluster, broker: BrokerId) -> Result<Broker, Error> {
 
 fn is_live(cluster: &Cluster, broker: &Broker) -> bool {
     cluster.node.live().contains(&broker.node())
+}
+
+/// Makes the caller retry if the broker has stopped responding but still counts as live. Another
+/// broker may have noticed the failure first, and advised the operator to approve the replacement.
+async fn check_liveness_is_current(cluster: &Cluster, broker: &Broker) -> Result<(), Error> {
+    if is_live(cluster, broker) && !cluster.node.responds(broker.node()).await {
+        let message = format!("broker {} has just stopped responding: try again", broker.id);
+        return Err(Error::new(ErrorCode::RequestTimedOut, message));
+    }
+    Ok(())
 }
 
 fn check_not_running(cluster: &Cluster, broker: &Broker) -> Result<(), Error> {

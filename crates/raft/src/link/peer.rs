@@ -227,6 +227,15 @@ impl Peer {
         timeout(wait_max, control.call(group, body)).await.ok()?.ok()?.body
     }
 
+    /// Whether the peer responds to a probe within `wait_max`.
+    pub(super) async fn responds(&self, wait_max: Duration) -> bool {
+        self.call(Vec::new(), self.probe(), wait_max).await.is_some()
+    }
+
+    fn probe(&self) -> RequestBody {
+        RequestBody::Probe(Probe { reachability: Some(self.sinks.reachability.own_report()) })
+    }
+
     /// Connects, probes the connection until it breaks, and reconnects. Runs until dropped.
     pub(crate) async fn run(self: Arc<Self>, connector: Arc<dyn Connector>, probing: Probing) {
         let mut addresses = self.address.subscribe();
@@ -325,8 +334,7 @@ impl Peer {
         let silence = async {
             loop {
                 let asked = Instant::now();
-                let probe = Probe { reachability: Some(self.sinks.reachability.own_report()) };
-                let probe = control.call(Vec::new(), RequestBody::Probe(probe));
+                let probe = control.call(Vec::new(), self.probe());
                 match timeout(probing.missed, probe).await {
                     Ok(Ok(response)) => self.record_probe(&response, run),
                     // The probe failed because its stream has ended. The `select!` below notices

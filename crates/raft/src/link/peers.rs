@@ -153,6 +153,11 @@ impl Peers {
         matches!(body, Some(ResponseBody::Transfer(reply)) if reply.refusal.is_empty())
     }
 
+    /// Whether `node` responds to a probe that is sent now.
+    pub(crate) async fn responds(self: &Arc<Self>, node: NodeId) -> bool {
+        node == self.me || self.get(node).responds(self.probing.missed).await
+    }
+
     /// Sets the brokers' addresses. Peers that are not listed lose their address.
     pub(crate) fn set_addresses(self: &Arc<Self>, addresses: BTreeMap<NodeId, String>) {
         let others: Vec<NodeId> =

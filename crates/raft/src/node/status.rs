@@ -43,6 +43,12 @@ impl Node {
         self.shared.peers.live()
     }
 
+    /// Whether `node` responds to a probe that is sent now. [`Node::live`] still lists a node for a
+    /// moment after it has failed.
+    pub async fn responds(&self, node: NodeId) -> bool {
+        self.shared.peers.responds(node).await
+    }
+
     /// The pairs of brokers that can connect in only one direction.
     #[must_use]
     pub fn one_way_links(&self) -> Vec<OneWayLink> {
