@@ -35,6 +35,7 @@ mod produce;
 mod receive;
 mod redirect;
 mod sasl;
+mod session_epoch;
 mod share;
 mod topic;
 mod topic_partitions;

@@ -352,14 +352,9 @@ impl Reader {
     /// If the replica was removed from this broker.
     pub async fn changed(&mut self, deadline: Instant) -> Result<(), Error> {
         let deadline = self.held_until.map_or(deadline, |until| until.min(deadline));
-        let changed = tokio::select! {
-        biased;
-        changed = self.leadership.changed() => changed,
-        () = self.session.core.stopped() => Ok(()),
-        () = self.access.changed(&self.session) => Ok(()),
-        changed = self.changes.changed() => changed,
-        () = sleep_until(deadline) => Ok(()),
-        };
+        let Self { session, leadership, access, changes, .. } = self;
+        let changed = any_change(session, leadership, access, changes);
+        let changed = timeout_at(deadline, changed).await.unwrap_or(Ok(()));
         changed.map_err(|_| self.cluster.not_leader(self.replica.group))
     }
 
@@ -370,15 +365,7 @@ impl Reader {
         let mut leadership = self.leadership.clone();
         let mut access = self.access.clone();
         let mut changes = self.changes.clone();
-        async move {
-            tokio::select! {
-                biased;
-                _ = changes.changed() => {}
-                _ = leadership.changed() => {}
-                () = session.stopped() => {}
-                () = access.changed(&session) => {}
-            }
-        }
+        async move { _ = any_change(&session, &mut leadership, &mut access, &mut changes).await }
     }
 
     /// Waits until there are records or `deadline` passes. If disk reads are being throttled, also
@@ -457,5 +444,21 @@ async fn check_history(partition: &Partition, next: Offset, epoch: i32) -> Resul
             Err(Error::new(ErrorCode::OffsetOutOfRange, message))
         }
         _ => Ok(()),
+    }
+}
+
+/// Waits for anything that can change the result of a read. Fails if the replica was removed.
+async fn any_change(
+    session: &Session,
+    leadership: &mut watch::Receiver<Leadership>,
+    access: &mut AccessWatch,
+    watermarks: &mut watch::Receiver<Watermarks>,
+) -> Result<(), watch::error::RecvError> {
+    tokio::select! {
+        biased;
+        changed = leadership.changed() => changed,
+        () = session.stopped() => Ok(()),
+        () = access.changed(session) => Ok(()),
+        changed = watermarks.changed() => changed,
     }
 }

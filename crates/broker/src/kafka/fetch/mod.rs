@@ -12,8 +12,8 @@ use tidelog_core::Reservation;
 use tidelog_kafka::messages::{FetchRequest, FetchResponse};
 
 use self::poll::Poll;
-use self::session::Fetch;
 pub(super) use self::session::FetchSessionSlot;
+use self::session::{Fetch, FetchSession};
 use super::Context;
 
 /// Handles a `Fetch` request. Also returns the memory reserved for the fetched batches, which the
@@ -24,14 +24,9 @@ pub(super) async fn fetch(
 ) -> (FetchResponse, Vec<Reservation>) {
     let mut poll = Poll::new(&request);
     let session = match cx.fetch_session.take(cx, &request) {
-        Ok(Fetch::Full(session)) => {
+        Ok(Fetch::Full) => {
             poll.run_full(cx, &request).await;
-            // Keep no session if every partition failed, for example because of the ACLs.
-            let mut session = session.filter(|_| poll.slots.iter().any(|slot| slot.reader.is_ok()));
-            if let Some(session) = &mut session {
-                poll.slots.iter().for_each(|slot| _ = session.settle(slot));
-            }
-            session
+            FetchSession::open(cx, &request, &poll.slots)
         }
         Ok(Fetch::Incremental(mut session)) => {
             poll.run_incremental(cx, &mut session).await;

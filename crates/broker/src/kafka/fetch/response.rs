@@ -6,7 +6,7 @@ use tidelog_kafka::{Records, code};
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::user::QuotaKey;
 
-use super::slot::Slot;
+use super::slot::{Slot, Watermarks};
 use crate::kafka::redirect::Redirects;
 use crate::kafka::{Context, errors};
 
@@ -36,8 +36,8 @@ pub(super) fn respond(cx: &Context, session_id: i32, slots: Vec<Slot>) -> FetchR
 }
 
 fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> PartitionData {
-    let reader = match slot.reader {
-        Ok(reader) => reader,
+    let watermarks = match slot.reader {
+        Ok(reader) => Watermarks::of(&reader),
         Err(error) => {
             let error = cx.session.fetch_failed(error);
             let current_leader = redirects.leader(&error);
@@ -65,9 +65,9 @@ fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> Partit
     aborted.sort_by_key(|transaction| transaction.first_offset);
     PartitionData {
         partition_index: slot.key.index,
-        high_watermark: reader.high_watermark().to_wire(),
-        last_stable_offset: reader.last_stable_offset().to_wire(),
-        log_start_offset: reader.retained().start.to_wire(),
+        high_watermark: watermarks.high.to_wire(),
+        last_stable_offset: watermarks.last_stable.to_wire(),
+        log_start_offset: watermarks.log_start.to_wire(),
         aborted_transactions: Some(aborted),
         records: records(slot.batches),
         ..Default::default()

@@ -27,22 +27,19 @@ use tokio::task::unconstrained;
 
 use super::slot::{PartitionKey, Slot, TopicKey, Watermarks};
 use crate::kafka::Context;
+use crate::kafka::session_epoch::{CLOSE, OPEN};
 use crate::kafka::topic::names_by_id;
-
-/// The epochs that open and close a session. Both mark a full fetch.
-const OPEN: i32 = 0;
-const CLOSE: i32 = -1;
 
 /// Holds a connection's fetch session between its requests.
 #[derive(Clone, Debug, Default)]
-pub(in crate::kafka) struct FetchSessionSlot(Arc<Mutex<Option<FetchSession>>>);
+pub(in crate::kafka) struct FetchSessionSlot(Arc<Mutex<Option<Box<FetchSession>>>>);
 
 /// Whether a fetch is full or incremental.
 pub(super) enum Fetch {
-    /// The request names all its partitions. It may have opened a session.
-    Full(Option<FetchSession>),
+    /// The request names all its partitions. It may ask to [open](FetchSession::open) a session.
+    Full,
     /// The request continues this session, which already has its changes.
-    Incremental(FetchSession),
+    Incremental(Box<FetchSession>),
 }
 
 #[derive(Debug)]
@@ -76,8 +73,7 @@ struct Partition {
 }
 
 impl FetchSessionSlot {
-    /// Takes the session that `request` opens or continues. Return it with
-    /// [`FetchSessionSlot::put`].
+    /// Takes the session that `request` continues. Return it with [`FetchSessionSlot::put`].
     ///
     /// # Errors
     /// Kafka's error code, after which the client starts again with a full fetch.
@@ -85,12 +81,10 @@ impl FetchSessionSlot {
         let mut slot = self.0.locked();
         let named = slot.take_if(|session| session.id == request.session_id);
         if request.session_epoch == OPEN {
-            // Release the previous session's memory first.
-            drop((named, slot.take()));
-            return Ok(Fetch::Full(FetchSession::open(cx, request)));
+            *slot = None;
         }
-        if request.session_epoch == CLOSE || request.session_id == 0 {
-            return Ok(Fetch::Full(None));
+        if matches!(request.session_epoch, OPEN | CLOSE) || request.session_id == 0 {
+            return Ok(Fetch::Full);
         }
         let mut session = named.ok_or(code::FETCH_SESSION_ID_NOT_FOUND)?;
         if let Err(error) = session.check(cx.version, request) {
@@ -102,30 +96,45 @@ impl FetchSessionSlot {
         updated.map(|()| Fetch::Incremental(session)).ok_or(code::FETCH_SESSION_ID_NOT_FOUND)
     }
 
-    pub(super) fn put(&self, session: FetchSession) {
+    pub(super) fn put(&self, session: Box<FetchSession>) {
         *self.0.locked() = Some(session);
     }
 }
 
 impl FetchSession {
-    /// Returns `None` if the request names a partition twice, or its partitions do not fit.
-    fn open(cx: &Context, request: &FetchRequest) -> Option<Self> {
-        let mut session = Self {
-            id: cx.core.fetch_sessions().next_id(),
-            epoch: OPEN,
+    /// Opens a session if the full fetch `request` asks for one. `slots` holds its results.
+    ///
+    /// Returns `None` if the request names a partition twice, if its partitions do not fit, or if all
+    /// of them failed. So a client without permission to read never takes the sessions' memory.
+    pub(super) fn open(cx: &Context, request: &FetchRequest, slots: &[Slot]) -> Option<Box<Self>> {
+        let is_readable = slots.iter().any(|slot| slot.reader.is_ok());
+        if request.session_epoch != OPEN || !is_readable || has_overlong_name(request) {
+            return None;
+        }
+        let shared = cx.core.fetch_sessions();
+        let mut session = Box::new(Self {
+            id: shared.next_id(),
+            epoch: OPEN + 1,
             names_by_id: names_by_id(cx.version),
             isolation_level: request.isolation_level,
             partitions: BTreeMap::new(),
             due: BTreeMap::new(),
             last_turn: 0,
             idle: FuturesUnordered::new(),
-            memory: cx.core.fetch_sessions().empty_reservation(),
-        };
-        session.update(cx.core.fetch_sessions(), request)?;
-        // The full fetch reads all partitions.
-        session.due.clear();
-        let named: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-        (named == session.partitions.len()).then_some(session)
+            memory: shared.empty_reservation(),
+        });
+        if !shared.resize(&mut session.memory, slots.len()) {
+            return None;
+        }
+        let requested = request.topics.iter().flat_map(|topic| &topic.partitions);
+        for (slot, requested) in slots.iter().zip(requested) {
+            session.set(&slot.key, requested.clone());
+        }
+        if session.partitions.len() < slots.len() {
+            return None;
+        }
+        slots.iter().for_each(|slot| _ = session.settle(slot));
+        Some(session)
     }
 
     fn check(&self, version: i16, request: &FetchRequest) -> Result<(), i16> {
@@ -153,7 +162,10 @@ impl FetchSession {
         if !shared.resize(&mut self.memory, self.partitions.len() + added) {
             return None;
         }
-        named.into_iter().for_each(|(key, requested)| self.set(key, requested));
+        for (key, requested) in named {
+            self.set(&key, requested);
+            self.mark_due(key);
+        }
         if request.isolation_level != self.isolation_level {
             self.isolation_level = request.isolation_level;
             let all = Vec::from_iter(self.partitions.keys().cloned());
@@ -162,8 +174,8 @@ impl FetchSession {
         Some(())
     }
 
-    fn set(&mut self, key: PartitionKey, requested: FetchPartition) {
-        if let Some(partition) = self.partitions.get_mut(&key) {
+    fn set(&mut self, key: &PartitionKey, requested: FetchPartition) {
+        if let Some(partition) = self.partitions.get_mut(key) {
             partition.requested = requested;
         } else {
             self.last_turn += 1;
@@ -171,7 +183,6 @@ impl FetchSession {
                 Partition { requested, turn: self.last_turn, reported: None, watch: None };
             self.partitions.insert(key.clone(), partition);
         }
-        self.mark_due(key);
     }
 
     fn forget(&mut self, key: &PartitionKey) {

@@ -40,9 +40,9 @@ pub(super) struct PartitionKey {
 /// The offsets that a response gives for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Watermarks {
-    log_start: Offset,
-    last_stable: Offset,
-    high: Offset,
+    pub(super) log_start: Offset,
+    pub(super) last_stable: Offset,
+    pub(super) high: Offset,
 }
 
 impl Slot {
@@ -65,11 +65,17 @@ impl Slot {
 
     /// The partition's offsets as of the last read, or `None` after an error.
     pub(super) fn watermarks(&self) -> Option<Watermarks> {
-        self.reader.as_ref().ok().map(|reader| Watermarks {
+        self.reader.as_ref().ok().map(Watermarks::of)
+    }
+}
+
+impl Watermarks {
+    pub(super) fn of(reader: &Reader) -> Self {
+        Self {
             log_start: reader.retained().start,
             last_stable: reader.last_stable_offset(),
             high: reader.high_watermark(),
-        })
+        }
     }
 }
 

@@ -23,9 +23,10 @@ use tidelog_types::batch::{Builder, Codec, NewRecord, SharedBatch};
 use tidelog_types::queue::RECORDS_PER_CALL_MAX;
 use tidelog_types::{ErrorCode, Offset, Timestamp, TopicId};
 
-use super::session::{CLOSE, OPEN, PartitionKey, Refusal, ShareSession};
+use super::session::{PartitionKey, Refusal, ShareSession};
 use crate::kafka::Context;
 use crate::kafka::errors::{read_code, unless_outdated};
+use crate::kafka::session_epoch::{CLOSE, OPEN};
 
 /// The most partitions of one session.
 const PARTITIONS_MAX: usize = 10_000;

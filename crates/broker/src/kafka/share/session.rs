@@ -13,10 +13,7 @@ use tidelog_types::sync::MutexExt;
 use tokio::time::Instant;
 
 use crate::kafka::errors::read_code;
-
-/// The epochs that open and close a session.
-pub(super) const OPEN: i32 = 0;
-pub(super) const CLOSE: i32 = -1;
+use crate::kafka::session_epoch::{CLOSE, OPEN};
 
 const GAP: i8 = 0;
 const ACCEPT: i8 = 1;

@@ -1,0 +1,46 @@
+"""A Kafka consumer with a fetch session reads the topic of a queue."""
+
+from contextlib import closing
+
+import pytest
+from harness.processes import wait_until
+from kafka import KafkaConsumer, TopicPartition
+
+pytestmark = pytest.mark.tidelog_only
+
+
+def test_a_session_continues_after_compaction_and_a_restore(operator, rdkafka, tmp_path):
+    config = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}
+    topic = rdkafka.create_topic(config=config)
+    operator.run("queue", "create", topic)
+    consumer = KafkaConsumer(bootstrap_servers=rdkafka.bootstrap, fetch_max_wait_ms=50)
+
+    def read_until(last):
+        operator.run("queue", "send", topic, last, "-k", last)
+        values = []
+
+        def has_last():
+            for batch in consumer.poll(100).values():
+                values.extend(record.value.decode() for record in batch)
+            return last in values
+
+        wait_until(has_last, f"the record {last}")
+        return list(dict.fromkeys(values))
+
+    def is_compacted():
+        operator.run("queue", "send", topic, "new", "-k", "old")
+        return operator.log_start(topic) > 0
+
+    with closing(consumer):
+        consumer.assign([TopicPartition(topic, 0)])
+        consumer.seek_to_beginning()
+        assert read_until("old") == ["old"]
+        assert operator.take(topic, 1) == ["old"]
+
+        wait_until(is_compacted, "compaction")
+        consumer.seek_to_beginning()
+        assert read_until("compacted") == ["new", "compacted"]
+
+        operator.restore(topic, tmp_path)
+        consumer.seek_to_beginning()
+        assert read_until("restored") == ["new", "compacted", "restored"]
