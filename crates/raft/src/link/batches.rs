@@ -6,6 +6,9 @@ use openraft::async_runtime::MpscReceiver;
 use super::{MESSAGE_BYTES_TARGET, REQUESTS_PER_MESSAGE};
 use crate::runtime::mpsc::Receiver;
 
+/// Only an item below this size waits for others. A larger one is worth its own system call.
+const SMALL_BYTES: usize = 64 * 1024;
+
 /// Returns the items of `queue` in batches, without waiting on a timer. `bytes` gives an item's
 /// payload. HTTP/2 polls the stream itself, so batches also grow while the connection is busy.
 pub(super) fn batches<T: Send + 'static>(
@@ -19,8 +22,10 @@ pub(super) fn batches<T: Send + 'static>(
         };
         // Tokio runs a task right after the task that woke it. Let the other Raft groups that are
         // ready add their items first, or each would cost a system call on both brokers.
-        tokio::task::yield_now().await;
         let mut total = bytes(&first);
+        if total < SMALL_BYTES {
+            tokio::task::yield_now().await;
+        }
         let mut batch = vec![first];
         while batch.len() < REQUESTS_PER_MESSAGE
             && let Ok(next) = queue.try_recv()

@@ -4,10 +4,11 @@
 //! every value, and openraft publishes several values per event, mostly with no receiver waiting.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::{OptionalSend, OptionalSync};
+use tidelog_types::sync::RwLockExt;
 use tokio::sync::Notify;
 use tokio::task::coop::cooperative;
 
@@ -62,7 +63,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<Channels, T> for Sender<T> {
     }
 
     fn send_if_modified<F: FnOnce(&mut T) -> bool>(&self, modify: F) -> bool {
-        let mut value = self.0.value.write().unwrap_or_else(PoisonError::into_inner);
+        let mut value = self.0.value.write_locked();
         if !modify(&mut value) {
             return false;
         }
@@ -73,7 +74,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<Channels, T> for Sender<T> {
     }
 
     fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
-        self.0.read()
+        self.0.value.read_locked()
     }
 
     fn subscribe(&self) -> Receiver<T> {
@@ -102,20 +103,13 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<Channels, T> for Receiver<T> 
     }
 
     fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
-        self.shared.read()
+        self.shared.value.read_locked()
     }
 
     fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
-        let value = self.shared.read();
+        let value = self.shared.value.read_locked();
         self.seen = self.shared.version.load(Ordering::SeqCst);
         value
-    }
-}
-
-impl<T> Shared<T> {
-    /// Ignores poisoning, because the metrics of a replica that has panicked must stay readable.
-    fn read(&self) -> RwLockReadGuard<'_, T> {
-        self.value.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
