@@ -20,6 +20,9 @@ pub const HANDSHAKE_BYTE: u8 = 0x16;
 /// The buffer for encrypted input. Without it, rustls reads as little as 4 KiB per system call.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
+/// The same buffer at the connecting end, which has few connections and reads whole topics.
+const CLIENT_READ_BUFFER_BYTES: usize = 256 << 10;
+
 /// How long a client waits to learn whether the server accepts its certificate.
 const VERDICT_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -47,7 +50,7 @@ pub(crate) async fn connect<IO: AsyncRead + AsyncWrite + Unpin>(
     name: ServerName<'static>,
     io: IO,
 ) -> io::Result<ClientStream<IO>> {
-    let io = BufReader::with_capacity(READ_BUFFER_BYTES, io);
+    let io = BufReader::with_capacity(CLIENT_READ_BUFFER_BYTES, io);
     let connected = TlsConnector::from(Arc::clone(config)).connect(name, io).await;
     let mut stream = connected.map_err(|err| explain(err, "the broker"))?;
     // In TLS 1.3, the client's handshake ends before the server has checked the client's
