@@ -23,11 +23,11 @@ class Trials(unittest.TestCase):
         self.assertTrue(warm_up.ensure("load", iter(costs).__next__))
         self.assertEqual(warm_up.costs["load"], costs)
 
-    def test_a_new_cluster_gets_a_minute_of_load_and_a_warm_one_three_trials(self):
+    def test_a_new_cluster_gets_a_minute_of_load_and_every_later_turn_a_trial(self):
         warm_up = WarmUp()
         for load in ("first", "second", "first"):
             self.assertTrue(warm_up.ensure(load, lambda: 10))
-        self.assertEqual(warm_up.costs, {"first": [10] * 6, "second": [10] * 3})
+        self.assertEqual(warm_up.costs, {"first": [10] * (6 + 1), "second": [10] * 3})
 
     def test_a_cost_that_keeps_falling_is_reported(self):
         costs = (0.9**trial for trial in range(TRIALS_MAX))
@@ -59,7 +59,9 @@ class KeptClusters(unittest.TestCase):
 
         self.assertEqual((start.call_count, len(session.runs), session.failures), (1, 6, []))
         produced = [topic for mode, topic in loads if mode == "produce"]
-        self.assertEqual(len(set(produced)), 6 + 3 + len(session.runs))
+        self.assertEqual(len(set(produced)), (6 + 2) + (3 + 2) + len(session.runs))
+        figures = [run["figure"] for run in session.runs]
+        self.assertEqual(figures, ["rate-100"] * 3 + ["saturated-8"] * 3)
         self.assertEqual([topic for mode, topic in loads if mode == "delete"], produced)
 
     def test_the_baseline_uses_the_clients_of_the_current_build(self):

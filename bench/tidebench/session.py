@@ -67,8 +67,8 @@ class Session:
     def run(self):
         """Measures everything."""
         last = max(self.repeats(figure) for figure in self.options.figures)
-        for repetition in range(1, last + 1):
-            for group in GROUPS:
+        for group in GROUPS:
+            for repetition in range(1, last + 1):
                 figures = [figure for figure in group if figure in self.options.figures
                            and repetition <= self.repeats(figure)]
                 for contender in self.contenders:

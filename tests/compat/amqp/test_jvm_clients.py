@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable
 from pathlib import Path
+from statistics import median
 
 import pytest
 from harness.amqp import Channel, Pika, ready
@@ -15,6 +16,9 @@ pytestmark = pytest.mark.jvm
 
 PERF_TEST = "com.rabbitmq.perf.PerfTest"
 WORKLOAD = ("--quorum-queue", "--size", 1024, "--confirm", 500, "--qos", 500)
+WARM_UP_S = 25
+MEASURED_S = 15
+SECOND = re.compile(r"sent: (\d+).*received: (\d+).*consumer latency: \d+/(\d+)/\d+/\d+/(\d+)")
 
 
 def perf_test(java: Command, clients: Pika, queue: str, *args: str | int) -> str:
@@ -62,8 +66,13 @@ def test_perf_test_throughput_and_latency(
     installed: Installed, own_cluster: Cluster, report: Callable[[str], None], rate: int | None
 ) -> None:
     java = installed.java("perf-test", flags=["-Xmx768m"])
-    args = ["--time", 30, *(["--rate", rate] if rate else [])]
+    args = ["--time", WARM_UP_S + MEASURED_S, *(["--rate", rate] if rate else [])]
     output = perf_test(java, Pika(own_cluster), "measured", *args)
-    summary = re.findall(r"^id: [^,]*, (\w+ (?:rate avg|latency).*)", output, re.MULTILINE)
-    assert summary, output
-    report("\n".join([f"{type(own_cluster).__name__}, rate {rate or 'unlimited'}:", *summary]))
+    # PerfTest's own summary includes the time in which its JVM compiles, so use its later seconds.
+    seconds = SECOND.findall(output)[WARM_UP_S:]
+    assert seconds, output
+    sent, received, p50, p99 = (median(map(int, column)) for column in zip(*seconds, strict=True))
+    report(
+        f"{type(own_cluster).__name__}, rate {rate or 'unlimited'}, the median second: "
+        f"sent {sent:.0f}, received {received:.0f}, p50 {p50:.0f} µs, p99 {p99:.0f} µs"
+    )
