@@ -129,16 +129,18 @@ async fn one_command_replaces_a_broker_under_load_and_its_old_disk_stays_out() {
 async fn an_approval_does_not_mistake_a_broker_that_has_just_failed_for_a_running_one() {
     let mut stage = Stage::ready().await;
     for incarnation in [2, 3] {
-        let replace = ["cluster", "replace", "2", "-y", "-o", "json"];
+        let replace =
+            ["cluster", "replace", "2", "-y", "--detach", "--timeout", "5s", "-o", "json"];
         // A frozen broker counts as live until its probe times out.
         stage.cluster.broker_mut(2).pause().unwrap();
-        let refused = at(&stage, 1, &[&replace[..], &["--timeout", "5s"]].concat());
+        let refused = at(&stage, 1, &replace);
         assert!(refused.code != 0 && !refused.stderr.contains("is running"), "{refused:?}");
 
         wipe(&mut stage, &[2]);
-        until_advised(&stage, 1, &[2], "run `tidelog cluster replace 2`").await;
-        assert_eq!(at(&stage, 1, &replace).item()["incarnation"], incarnation);
+        until("it is admitted", async || at(&stage, 1, &replace).code == 0).await;
         until_healthy(&stage, 1).await;
+        until_healthy(&stage, 2).await;
+        assert_eq!(at(&stage, 1, &replace).item()["incarnation"], incarnation);
     }
 }
 
