@@ -1,6 +1,6 @@
 """Counts what one Raft entry costs its leader and a follower, with the brokers under callgrind.
 
-Unlike times, these counts hardly depend on the machine. The rate is so low that each record is an
+These counts vary less than times do. The rate is so low that nearly every record is an
 entry of its own. An idle period is subtracted, to leave out probes and timers.
 """
 
@@ -45,19 +45,21 @@ class ProfiledCluster(TidelogKafkaCluster):
 
     def zero(self) -> None:
         """Starts a period."""
-        self.command("zero")
+        # callgrind's own `zero` command does not reset the count of system calls.
+        self.write_profiles()
         self.zeroed = time.monotonic()
 
     def dump(self) -> tuple[float, list[Counter[str]]]:
         """Returns the length of the period in seconds, and each broker's counts."""
         seconds = time.monotonic() - self.zeroed
-        self.command("dump")
+        self.write_profiles()
         profiles = [max(self.data.glob(f"{name}.out.*")) for name in self.servers]
         return seconds, [count(profile.read_text().splitlines()) for profile in profiles]
 
-    def command(self, word: str) -> None:
+    def write_profiles(self) -> None:
+        """Makes each broker write its counts to a new file, and reset them."""
         for pid in self.pids():
-            run_tool(["vgdb", f"--pid={pid}", word], 60)
+            run_tool(["vgdb", f"--pid={pid}", "dump"], 60)
 
 
 def count(profile: Iterable[str]) -> Counter[str]:
