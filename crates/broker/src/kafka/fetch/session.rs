@@ -102,10 +102,11 @@ impl FetchSessionSlot {
 }
 
 impl FetchSession {
-    /// Opens a session if the full fetch `request` asks for one. `slots` holds its results.
+    /// Opens a session if the full fetch `request` asks for one. `slots` holds the result of
+    /// reading each partition, in the order of the request.
     ///
-    /// Returns `None` if the request names a partition twice, if its partitions do not fit, or if all
-    /// of them failed. So a client without permission to read never takes the sessions' memory.
+    /// Returns `None` if the request names a partition twice, exceeds a limit on sessions, or failed
+    /// for every partition. So a client without permission to read never reserves session memory.
     pub(super) fn open(cx: &Context, request: &FetchRequest, slots: &[Slot]) -> Option<Box<Self>> {
         let is_readable = slots.iter().any(|slot| slot.reader.is_ok());
         if request.session_epoch != OPEN || !is_readable || has_overlong_name(request) {
