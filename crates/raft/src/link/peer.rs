@@ -240,6 +240,8 @@ impl Peer {
     pub(crate) async fn run(self: Arc<Self>, connector: Arc<dyn Connector>, probing: Probing) {
         let mut addresses = self.address.subscribe();
         let mut pause = REDIAL_MIN;
+        // The peer counts as live during this pause, so failed dials must not lengthen it.
+        let mut break_pause = REDIAL_MIN;
         let mut run = None;
         let mut tries = 0;
         loop {
@@ -270,11 +272,12 @@ impl Peer {
                     self.serve(connection, probing, &mut run).await;
                     // Back off if the connection broke right away, to avoid a tight reconnect loop.
                     if began.elapsed() >= STABLE_AFTER {
-                        pause = REDIAL_MIN;
+                        break_pause = REDIAL_MIN;
                     } else {
-                        sleep(pause).await;
-                        pause = (pause * 2).min(REDIAL_MAX);
+                        sleep(break_pause).await;
+                        break_pause = (break_pause * 2).min(REDIAL_MAX);
                     }
+                    pause = REDIAL_MIN;
                 }
                 Err(err) => {
                     if let DialError::Fenced(reason) = &err {
