@@ -163,6 +163,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets the client's rack (`client.rack`). Consumers and readers then read from a replica in that
+    /// rack, if one is up to date.
+    pub fn rack(mut self, rack: impl Into<String>) -> Self {
+        self.config.rack = rack.into();
+        self
+    }
+
     /// Makes `connect` fail unless the cluster has this id, see [`Client::cluster_id`]. By default,
     /// any cluster is accepted.
     pub fn cluster(mut self, id: impl Into<String>) -> Self {
@@ -231,6 +238,7 @@ impl ClientBuilder {
         }
         match key {
             "client.id" => self.config.client_id = value.to_owned(),
+            "client.rack" => self.config.rack = value.to_owned(),
             "metadata.max.age.ms" => {
                 self.config.metadata_age = millis(key, value)?.max(METADATA_AGE_MIN);
             }

@@ -60,6 +60,8 @@ impl FeatureLevel {
     /// Queues may have priorities and a byte limit. Running consumer groups may change their
     /// protocol, and the offsets of abandoned groups may expire.
     pub const PRIORITIES: Self = Self(16);
+    /// Consumers may read from followers, and topics may name the racks of their leaders.
+    pub const ZONES: Self = Self(17);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -89,7 +91,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 16] = [
+pub const FEATURES: [Feature; 17] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -169,6 +171,11 @@ pub const FEATURES: [Feature; 16] = [
         level: FeatureLevel::PRIORITIES,
         name: "priorities",
         allows: "queues with priorities or a byte limit, changing the protocol of a running group, and offset expiry",
+    },
+    Feature {
+        level: FeatureLevel::ZONES,
+        name: "zones",
+        allows: "reading from a follower in the consumer's rack, and the topic config leader.racks",
     },
 ];
 

@@ -421,6 +421,7 @@ fn fetch(
             let mut client = LogServiceClient::new(channels[turn % channels.len()].clone());
             loop {
                 let request = FetchRecordsRequest {
+                    rack: String::new(),
                     topic: TOPIC.to_owned(),
                     partition,
                     start: Some(OffsetSpec { spec: Some(Spec::Offset(next)) }),

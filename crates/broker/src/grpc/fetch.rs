@@ -5,6 +5,7 @@
 //! one response in memory, even for a slow consumer. That response counts against the broker's
 //! memory budget for fetches until HTTP/2 has sent it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use tidelog_core::{
 };
 use tidelog_proto::v1::fetch_request::Request as ClientRequest;
 use tidelog_proto::v1::fetch_until::Until;
+use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{FetchOpen, FetchRequest, FetchResponse};
 use tidelog_types::Offset;
 use tidelog_types::batch::SharedBatch;
@@ -38,7 +40,7 @@ pub(super) async fn open(
     // The first response has no batches. It tells the client the start offset and the watermarks.
     let first = stream::iter([Ok(fetch.response(Vec::new()))]);
     let rest = stream::try_unfold(fetch, |mut fetch| async {
-        if fetch.reader.is_at_end() {
+        if fetch.reader.is_at_end() || fetch.has_redirected {
             return Ok(None);
         }
         fetch.respond().await.map(|response| Some((response, fetch)))
@@ -53,6 +55,10 @@ pub(super) async fn open(
 struct Fetch {
     reader: Reader,
     requests: Requests,
+    /// The client's rack, or an empty string.
+    rack: Arc<str>,
+    /// Whether the client was sent to a follower, which ends the stream.
+    has_redirected: bool,
     wait: Duration,
     bytes_min: usize,
     bytes_max: usize,
@@ -80,8 +86,22 @@ impl Fetch {
         (start.previous_epoch, start.leader_epoch) = (open.start_epoch, open.leader_epoch);
         start.isolation = isolation(open.isolation)?;
         let at = PartitionRef::new(&open.topic, open.partition, &open.topic_id);
-        let mut reader = session.reader(at, start).await?;
-        match open.until.and_then(|until| until.until) {
+        if open.rack.len() > limits::RACK_BYTES_MAX {
+            return Err(invalid(format!(
+                "`rack` must have at most {} bytes",
+                limits::RACK_BYTES_MAX
+            )));
+        }
+        let rack = open.rack.as_str().into();
+        let until = open.until.and_then(|until| until.until);
+        let mut reader = match start.position {
+            _ if !open.is_redirected => session.reader(at, start).await?,
+            Some(Spec::Offset(offset)) if until != Some(Until::End(true)) => {
+                session.follower_reader(at, &rack, offset, start.isolation)?
+            }
+            _ => return Err(invalid("with `is_redirected`, `start` and `until` must be offsets")),
+        };
+        match until {
             Some(Until::Offset(offset)) => {
                 let negative = || {
                     invalid(format!("the end offset `until` is {offset}, but must not be negative"))
@@ -98,7 +118,17 @@ impl Fetch {
             .boxed();
         let (wait, bytes_min) = (wait.max(limits::FETCH_WAIT_MIN), bytes_min.min(bytes_max));
         let credit = open.credit_bytes.min(limits::FETCH_CREDIT_BYTES_MAX) as i64;
-        Ok(Self { reader, requests, wait, bytes_min, bytes_max, credit, memory: None })
+        Ok(Self {
+            reader,
+            requests,
+            rack,
+            has_redirected: false,
+            wait,
+            bytes_min,
+            bytes_max,
+            credit,
+            memory: None,
+        })
     }
 
     /// Returns the next response. It has no batches if nothing could be sent within the client's
@@ -107,6 +137,10 @@ impl Fetch {
         // HTTP/2 asks for a response only after it has sent the previous one, so the memory
         // reserved for the previous response can be released.
         self.memory = None;
+        if let Some((_, read_replica)) = self.reader.read_replica(&self.rack) {
+            self.has_redirected = true;
+            return Ok(FetchResponse { read_replica, ..self.response(Vec::new()) });
+        }
         let deadline = Instant::now() + self.wait;
         loop {
             let is_due = Instant::now() >= deadline;
@@ -141,6 +175,7 @@ impl Fetch {
             next_offset: self.reader.next_offset().to_wire(),
             end_of_range: self.reader.is_at_end(),
             leader_epoch: self.reader.leader_epoch(),
+            read_replica: String::new(),
         }
     }
 

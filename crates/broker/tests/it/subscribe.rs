@@ -85,6 +85,7 @@ impl Subscriber {
 fn opening(group: &str, credit: u32, topics: &[&str]) -> SubscribeOpen {
     let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
     SubscribeOpen {
+        rack: String::new(),
         group_id: group.to_owned(),
         subscription: Some(Subscription { topics, ..Subscription::default() }),
         start: Some(OffsetSpec { spec: Some(Spec::Bound(OffsetBound::Earliest.into())) }),
@@ -166,6 +167,7 @@ async fn a_subscription_that_makes_no_sense_is_refused() {
     let mut cluster = Cluster::start(1).await;
     let mut client = GroupServiceClient::new(cluster.channel(1).await);
     let open = |group: &str, topics: &[&str], start| SubscribeOpen {
+        rack: String::new(),
         group_id: group.to_owned(),
         subscription: Some(Subscription {
             topics: topics.iter().map(|topic| (*topic).to_owned()).collect(),

@@ -44,10 +44,16 @@ impl Access {
 
 /// Connects to the cluster selected by the flags, the environment or the context.
 pub(crate) async fn connect(globals: &Globals) -> Result<Client, Failure> {
+    connect_in_rack(globals, "").await
+}
+
+/// Like [`connect`], for a client that reads from the replicas in `rack`.
+pub(crate) async fn connect_in_rack(globals: &Globals, rack: &str) -> Result<Client, Failure> {
     let target = Target::find(globals)?;
     let within = globals.request_timeout();
     let mut builder = Client::builder(&target.bootstrap)
         .client_id("tidelog-cli")
+        .rack(rack)
         .connect_timeout(CONNECT_TIMEOUT.min(within))
         .request_timeout(within);
     if let Some(cluster) = &target.cluster {

@@ -49,6 +49,8 @@ pub(crate) const ANY_BROKER: &str = "any";
 pub(crate) struct ClusterConfig {
     pub(crate) bootstrap: Vec<String>,
     pub(crate) client_id: String,
+    /// The client's rack, or an empty string.
+    pub(crate) rack: String,
     pub(crate) cluster_id: Option<String>,
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
@@ -61,6 +63,7 @@ impl ClusterConfig {
         Self {
             bootstrap,
             client_id: "tidelog-client".to_owned(),
+            rack: String::new(),
             cluster_id: None,
             connect_timeout: Duration::from_secs(4),
             request_timeout: Duration::from_secs(15),
@@ -141,6 +144,10 @@ impl Cluster {
 
     pub(crate) fn client_id(&self) -> &str {
         &self.config.client_id
+    }
+
+    pub(crate) fn rack(&self) -> &str {
+        &self.config.rack
     }
 
     pub(crate) fn request_timeout(&self) -> Duration {

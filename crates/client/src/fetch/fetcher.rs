@@ -1,4 +1,4 @@
-//! The task that streams one partition from its leader, and reconnects after failures.
+//! The task that streams one partition, and reconnects after failures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use tonic::Streaming;
 use tracing::debug;
 
 use super::check::Checker;
+use super::route::{Route, Router};
 use super::window::Window;
 use super::{Chunk, ConsumedBytes, Credit, FetchPosition, Reservation, Sink, Source};
 use crate::cluster::{BATCH_MESSAGE_BYTES_MAX, Backoff, Leader};
@@ -43,6 +44,8 @@ enum Failure {
     /// Retention deleted the start offset before the first fetch. The fetcher restarts at the new
     /// log start.
     Moved,
+    /// The fetcher continues at once on its new [`Route`].
+    Rerouted,
     /// A permanent failure.
     Final(ReadError),
 }
@@ -67,6 +70,7 @@ pub(crate) struct Fetcher<O> {
     /// The offset before which the fetcher stops. `None` if it reads indefinitely, or does not know
     /// that offset yet.
     until: Option<Offset>,
+    router: Router,
     window: Window,
     consumed: Arc<ConsumedBytes>,
     sink: O,
@@ -112,6 +116,7 @@ impl<O: Sink> Fetcher<O> {
             next,
             epoch,
             until,
+            router: Router::new(),
             window: Window::new(credit),
             consumed,
             sink,
@@ -148,6 +153,7 @@ impl<O: Sink> Fetcher<O> {
                 let last_response = self.last_response;
                 match self.read_from(leader).await {
                     Ok(()) => return Ok(()),
+                    Err(Failure::Rerouted) => continue,
                     Err(Failure::Final(error)) => return Err(error),
                     Err(Failure::Interrupted(error)) => problem = Some(error),
                     Err(Failure::Moved) => {
@@ -233,20 +239,25 @@ impl<O: Sink> Fetcher<O> {
         ReadError::Client { partition: self.name.clone(), source: Box::new(error) }
     }
 
-    /// Fetches from one leader. Returns `Ok` on reaching the stop offset.
+    /// Fetches from one leader, or from the follower that it has named. Returns `Ok` on reaching the stop offset.
     async fn read_from(&mut self, leader: &Leader) -> Result<(), Failure> {
-        let address = &*leader.address;
-        let outcome = self.run_stream(leader).await;
+        let address = &match self.router.route() {
+            Route::Follower(address) => address.clone(),
+            _ => leader.address.to_string(),
+        };
+        let outcome = self.run_stream(leader, address).await;
         if let Err(Failure::Interrupted(error)) = &outcome
             && !matches!(error, Error::Refused(_))
         {
             self.source.forget(address);
         }
-        outcome
+        match outcome {
+            Err(Failure::Interrupted(_)) if self.router.leave_follower() => Err(Failure::Rerouted),
+            outcome => outcome,
+        }
     }
 
-    async fn run_stream(&mut self, leader: &Leader) -> Result<(), Failure> {
-        let address = &*leader.address;
+    async fn run_stream(&mut self, leader: &Leader, address: &str) -> Result<(), Failure> {
         let channel = self.source.connection(address).map_err(|error| self.client(error))?;
         let (requests, outgoing) = mpsc::unbounded_channel();
         self.window.read(self.consumed.take());
@@ -261,14 +272,19 @@ impl<O: Sink> Fetcher<O> {
         let mut responses = opened.map_err(|status| self.ended(address, &status))?.into_inner();
         let mut opening = true;
         loop {
-            let response = self.next_response(address, &requests, &mut responses).await?;
+            let mut response = self.next_response(address, &requests, &mut responses).await?;
+            let mut is_rerouted = false;
             // An empty first response only confirms that the stream opened, so it does not count as
             // progress.
             if !std::mem::take(&mut opening) || !response.batches.is_empty() {
                 self.last_response = Instant::now();
+                is_rerouted =
+                    self.router.record_response(std::mem::take(&mut response.read_replica));
             }
             if self.take(address, response)? {
                 return Ok(());
+            } else if is_rerouted {
+                return Err(Failure::Rerouted);
             }
         }
     }
@@ -348,6 +364,11 @@ impl<O: Sink> Fetcher<O> {
             leader_epoch: Some(leader.epoch),
             credit_bytes,
             start_epoch: self.epoch,
+            rack: match self.router.route() {
+                Route::LeaderUntil(_) => String::new(),
+                _ => self.source.cluster.rack().to_owned(),
+            },
+            is_redirected: matches!(self.router.route(), Route::Follower(_)),
             isolation: tidelog_proto::v1::Isolation::from(config.isolation).into(),
         }
     }

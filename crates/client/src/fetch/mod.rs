@@ -13,6 +13,7 @@
 
 mod check;
 mod fetcher;
+mod route;
 mod window;
 
 use std::collections::HashMap;

@@ -241,15 +241,17 @@ impl AdminView {
         let current = partition.voters.iter().filter(|node| !self.machine.has_removed(**node));
         let mut voters: Vec<_> = current.map(|node| node.broker).collect();
         voters.dedup();
-        let preferred = self.machine.target_nodes(partition).first().copied();
-        let preferred = preferred.filter(|node| partition.voters.contains(node));
+        let is_electable =
+            |node| partition.voters.contains(&node) && self.live.contains(&node.broker);
+        let preferred =
+            self.machine.preferred_leader(group, is_electable).filter(|node| is_electable(*node));
         let leader = self.cluster.leader_of(group).map(|(leader, _)| leader.broker);
         let is_live = |id: &BrokerId| self.live.contains(id);
         PartitionInfo {
             adding: replicas.iter().copied().filter(|id| !voters.contains(id)).collect(),
             removing: partition.brokers().into_iter().filter(|id| !replicas.contains(id)).collect(),
             leader: leader.filter(is_live),
-            electable_preferred_leader: preferred.map(|node| node.broker).filter(is_live),
+            electable_preferred_leader: preferred.map(|node| node.broker),
             replicas,
             voters,
         }

@@ -2,7 +2,7 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `reader` | streams the batches of a partition that this broker leads |
+//! | `reader` | streams the batches of a local replica: the leader, or a follower in the consumer's rack |
 //! | `records` | `FetchRecords`, which decodes them for the client, on any broker |
 //! | `offsets` | `ListOffsets` |
 //! | `lookup` | the offset lookups of Kafka clients |

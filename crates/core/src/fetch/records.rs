@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
+use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{Error, FetchRecordsRequest, FetchRecordsResponse, FetchedRecord};
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::user::QuotaKey;
@@ -50,7 +51,7 @@ pub(crate) async fn fetch(
     let read = async {
         let deadline = Instant::now() + FETCH_TIMEOUT.max(bounds.wait);
         session.wait_for_quota(QuotaKey::FetchRate, deadline).await?;
-        let fetched = fetch_from_leader(session, request, topic_id, &bounds).await?;
+        let fetched = fetch_from_replica(session, request, topic_id, &bounds).await?;
         session
             .charge(QuotaKey::FetchRate, fetched.0.records.iter().map(Message::encoded_len).sum());
         Ok(fetched)
@@ -58,7 +59,7 @@ pub(crate) async fn fetch(
     session.while_authorized(Operation::Read, Resource::Topic(&request.topic), read).await
 }
 
-async fn fetch_from_leader(
+async fn fetch_from_replica(
     session: &Session,
     request: &FetchRecordsRequest,
     topic_id: &str,
@@ -66,6 +67,9 @@ async fn fetch_from_leader(
 ) -> Result<Fetched, Error> {
     let cluster = &session.core.cluster()?;
     let group = cluster.find_fresh(&request.topic, request.partition, topic_id).await?;
+    if let Some(fetched) = fetch_from_follower(session, cluster, group, request, bounds).await {
+        return Ok(fetched);
+    }
     let call = session.leader_call(cluster, group, TO_LEADER, Instant::now() + FETCH_TIMEOUT);
     let call = call.held_for(bounds.wait).extended_locally_by(READ_TIMEOUT);
     let read = call.run(|attempt| async move {
@@ -78,6 +82,23 @@ async fn fetch_from_leader(
         cluster.find(&request.topic, request.partition, topic_id).map(|_| read)
     });
     read.await.map_err(|error| session.fetch_failed(error))
+}
+
+/// Reads this broker's own replica, if it is a follower in the client's rack. Any problem is left to
+/// the leader.
+async fn fetch_from_follower(
+    session: &Session,
+    cluster: &Arc<Cluster>,
+    group: RaftGroupId,
+    request: &FetchRecordsRequest,
+    bounds: &FetchLimits,
+) -> Option<Fetched> {
+    let Spec::Offset(offset) = request.start?.spec? else { return None };
+    let rack = (!request.rack.is_empty()).then(|| request.rack.as_str().into())?;
+    let isolation = isolation(request.isolation).ok()?;
+    let reader = Reader::on_follower(session, cluster, group, &rack, offset, isolation)?;
+
+    Box::pin(read_records(session, reader, bounds)).await.ok()
 }
 
 async fn fetch_remote(
@@ -136,7 +157,16 @@ async fn fetch_local(
 ) -> Result<Fetched, Error> {
     let position = request.start.and_then(|start| start.spec);
     let start = Start { position, isolation: isolation(request.isolation)?, ..Start::default() };
-    let mut reader = Reader::open(session, Arc::clone(cluster), group, start).await?.short_lived();
+    let reader = Reader::open(session, Arc::clone(cluster), group, start).await?;
+    read_records(session, reader, bounds).await
+}
+
+async fn read_records(
+    session: &Session,
+    reader: Reader,
+    bounds: &FetchLimits,
+) -> Result<Fetched, Error> {
+    let mut reader = reader.short_lived();
     reader.wait_for_records(Instant::now() + bounds.wait).await;
     // Count this call against the limit of concurrent calls only if its wait has ended with records,
     // so that idle consumers do not block other calls.

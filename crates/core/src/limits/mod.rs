@@ -173,6 +173,9 @@ pub const PROXY_HEADER_BYTES_MAX: usize = 4 << 10;
 /// The most topics in one request that changes topics.
 pub const ADMIN_TOPICS_MAX: usize = 100;
 
+/// The longest rack name.
+pub const RACK_BYTES_MAX: usize = tidelog_state::metadata::RACK_BYTES_MAX;
+
 /// The most partitions in one `TransferLeader` or `DescribePartitionRaft` request.
 pub const ADMIN_PARTITIONS_MAX: usize = 1_000;
 

@@ -3,6 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `serving` | decides whether this broker's replica may serve a request |
+//! | `locality` | finds the replica in a consumer's rack |
 //! | `position` | finds an offset by a time, an epoch or a bound |
 //! | `read` | reads batches, under an isolation level and the disk throttle |
 //! | `decode`, `headers` | turn batches into records, without delaying heartbeats |
@@ -29,6 +30,7 @@ mod decode;
 mod encode;
 mod errors;
 pub(crate) mod headers;
+mod locality;
 mod placement;
 mod position;
 mod read;
@@ -42,6 +44,7 @@ pub(crate) use self::append::{QueuedBatch, append, append_marker};
 pub(crate) use self::decode::{decode, record_bytes, record_to_proto};
 pub(crate) use self::encode::{Sequence, encode, encode_for_queue, unsealed};
 pub(crate) use self::errors::{invalid_batch, propose_error, read_error};
+pub(crate) use self::locality::{read_replica, serves_as_follower};
 pub(crate) use self::placement::{key_placement, partition_of};
 pub(crate) use self::position::{
     append_time_at, complete_from, epoch_end, find_readable_time, find_time, resolve, visible_end,
@@ -49,5 +52,7 @@ pub(crate) use self::position::{
 };
 pub(crate) use self::read::{Batches, LogReader, batch_at, is_visible};
 pub use self::rejection::{AppendError, RecordError};
-pub(crate) use self::serving::{Need, Serving, fresh_view, led_partition, serving};
+pub(crate) use self::serving::{
+    Need, Serving, fresh_view, led_partition, serving, serving_follower,
+};
 pub(crate) use self::write::write;

@@ -6,7 +6,7 @@ use tidelog_raft::{Partition, Watermarks};
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term};
 use tokio::time::timeout;
 
-use super::propose_error;
+use super::{propose_error, serves_as_follower};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
 use crate::{Core, Error, limits};
@@ -57,6 +57,17 @@ pub(crate) fn serving(cluster: &Cluster, group: RaftGroupId, need: Need) -> Resu
         Need::Records(end) if partition.watermarks().readable < end => Err(elsewhere()),
         _ => Ok(Serving { replica, term: leadership.term }),
     }
+}
+
+/// Returns the local replica if it is a follower that may serve a consumer in `rack` at `offset`.
+pub(crate) fn serving_follower(
+    cluster: &Cluster,
+    group: RaftGroupId,
+    rack: &str,
+    offset: Offset,
+) -> Option<Serving> {
+    let serving = serving(cluster, group, Need::Records(Offset::ZERO)).ok()?;
+    serves_as_follower(cluster, serving.partition(), rack, offset).then_some(serving)
 }
 
 /// Returns the partition if this broker leads it.

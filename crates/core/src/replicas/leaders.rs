@@ -188,7 +188,7 @@ pub(crate) async fn balance(core: Arc<Core>, cluster: Arc<Cluster>) {
         // leader reports to the controller, so any election would have changed the metadata.
         if changes.borrow_and_update().has_changed() || !is_balanced {
             let is_misplaced =
-                |replica: &Arc<Replica>| preferred_leader(&cluster, replica).is_some();
+                |replica: &Arc<Replica>| preferred_leader(&cluster, replica, |_| true).is_some();
             is_balanced = !cluster.hosted.all().iter().any(is_misplaced);
         }
         if is_balanced {
@@ -261,14 +261,18 @@ fn is_caught_up(status: &RaftStatus, node: NodeId) -> bool {
     matched.is_some_and(|matched| last.saturating_sub(matched.0) <= LAG_ENTRIES_MAX)
 }
 
-/// The preferred leader of a partition that this broker leads, which is the first assigned replica
-/// whose broker is not being drained. Returns `None` if that is this broker.
-fn preferred_leader(cluster: &Cluster, replica: &Replica) -> Option<NodeId> {
+/// The preferred leader of a partition that this broker leads, unless that is this broker.
+fn preferred_leader(
+    cluster: &Cluster,
+    replica: &Replica,
+    is_available: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
     replica.leadership().filter(|now| now.role == Role::Leader)?;
-    let machine = cluster.machine();
-    let partition = machine.partition(replica.group)?;
-    let stays = |node: &NodeId| machine.broker(node.broker).is_some_and(|it| !it.is_draining);
-    machine.target_nodes(partition).into_iter().find(stays).filter(|node| *node != cluster.me)
+    let is_available = |node| node == cluster.me || is_available(node);
+    cluster
+        .machine()
+        .preferred_leader(replica.group, is_available)
+        .filter(|node| *node != cluster.me)
 }
 
 /// The preferred leader, once it has been alive for a while, is healthy and has caught up.
@@ -277,16 +281,17 @@ fn better_leader(
     replica: &Replica,
     settled: impl Fn(&NodeId) -> bool,
 ) -> Option<NodeId> {
-    let preferred = preferred_leader(cluster, replica).filter(settled)?;
     replica.leadership().filter(|now| now.ready)?;
-    if cluster.node.unfit_to_lead().contains(&preferred) {
-        return None;
-    }
-    let status = replica.raft_status()?;
-    let could = status.voters.contains(&preferred)
-        && cluster.node.reaches_quorum(preferred, &status.voters)
-        && is_caught_up(&status, preferred);
-    could.then_some(preferred)
+    let can_lead = |node: NodeId| {
+        settled(&node)
+            && !cluster.node.unfit_to_lead().contains(&node)
+            && replica.raft_status().is_some_and(|status| {
+                status.voters.contains(&node)
+                    && cluster.node.reaches_quorum(node, &status.voters)
+                    && is_caught_up(&status, node)
+            })
+    };
+    preferred_leader(cluster, replica, can_lead).filter(|node| can_lead(*node))
 }
 
 async fn transfer(core: &Core, replica: &Replica, to: NodeId) {

@@ -469,6 +469,9 @@ pub struct AppendSuccess {
     /// The last matching entry on disk; absent while the log is empty.
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<RaftLogId>,
+    /// Whether consumers read from this follower, so that it needs every commit at once.
+    #[prost(bool, tag = "2")]
+    pub has_readers: bool,
 }
 /// VoteReply is the response to a vote or pre-vote request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

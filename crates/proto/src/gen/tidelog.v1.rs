@@ -4444,6 +4444,14 @@ pub struct FetchOpen {
     /// Which records of transactions to send.
     #[prost(enumeration = "Isolation", tag = "12")]
     pub isolation: i32,
+    /// The client's rack. If a follower in that rack is up to date, the leader ends the stream with a
+    /// response that has `read_replica`.
+    #[prost(string, tag = "13")]
+    pub rack: ::prost::alloc::string::String,
+    /// Set when following `read_replica`, which lets a follower serve the stream. `start` and `until`
+    /// must then be offsets. After any error, return to the leader.
+    #[prost(bool, tag = "14")]
+    pub is_redirected: bool,
 }
 /// FetchUntil sets where a fetch stops. Without a value, the fetch follows the partition
 /// indefinitely.
@@ -4497,6 +4505,10 @@ pub struct FetchResponse {
     /// The responding leader's epoch.
     #[prost(int32, tag = "6")]
     pub leader_epoch: i32,
+    /// The address of a follower in the client's rack, at which to continue from `next_offset`. Its high
+    /// watermark can be lower than this one.
+    #[prost(string, tag = "7")]
+    pub read_replica: ::prost::alloc::string::String,
 }
 /// ListOffsetsRequest looks up offsets.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4721,6 +4733,10 @@ pub struct FetchRecordsRequest {
     /// Which records of transactions to return.
     #[prost(enumeration = "Isolation", tag = "7")]
     pub isolation: i32,
+    /// The client's rack. If the receiving broker is in it and `start` is an offset, the broker reads
+    /// its own replica while that is up to date.
+    #[prost(string, tag = "8")]
+    pub rack: ::prost::alloc::string::String,
 }
 /// FetchRecordsResponse carries records.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6088,6 +6104,9 @@ pub struct SubscribeOpen {
     /// Which records of transactions to send.
     #[prost(enumeration = "Isolation", tag = "5")]
     pub isolation: i32,
+    /// The client's rack, as in FetchRecordsRequest.
+    #[prost(string, tag = "6")]
+    pub rack: ::prost::alloc::string::String,
 }
 /// SubscribeCredit allows the broker to send more records.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

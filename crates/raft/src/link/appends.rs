@@ -63,6 +63,8 @@ pub(super) struct Appends<'s, S> {
     next_burst: Option<Instant>,
     /// When the commit index was last sent, and the size of the entries that were sent since.
     commit_sent: Option<(Instant, usize)>,
+    /// Whether consumers read from the follower, which then gets entries and commits at once.
+    has_readers: bool,
     failed: bool,
 }
 
@@ -86,6 +88,7 @@ where
             next_at: None,
             next_burst: None,
             commit_sent: None,
+            has_readers: false,
             failed: false,
         }
     }
@@ -146,7 +149,8 @@ where
                         .map_err(|_| unreachable("append request timed out"))?
                         .map_err(unreachable)?;
                     self.record_response();
-                    if let Some(ResponseBody::Append(v1::AppendSuccess { last: Some(last) })) = &response.body {
+                    if let Some(ResponseBody::Append(v1::AppendSuccess { last: Some(last), has_readers })) = &response.body {
+                        self.has_readers = *has_readers;
                         link.record_ack(wire::position_in(*last));
                     }
                     return result(response).map(Some);
@@ -183,13 +187,10 @@ where
     /// new entries arrive during the delay, their request carries the commit index, and the delayed
     /// request is dropped. openraft doesn't miss the response to a dropped request, because each
     /// response also acks all earlier requests.
-    ///
-    /// The delay is harmless, since no client waits for a partition's follower to apply entries.
-    /// The metadata Raft group is never delayed, because every broker acts on its commits.
     async fn take(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), RpcError> {
         let before = request.prev_log_id.as_ref().map(position);
         let is_commit_only = request.entries.is_empty() && before.is_some() && before == self.sent;
-        if is_commit_only && self.link.group != RaftGroupId::METADATA {
+        if is_commit_only && self.may_delay() {
             let due = self.commit_only.take().map(|(_, due)| due);
             self.commit_only =
                 Some((request, due.unwrap_or_else(|| Instant::now() + self.commit_delay)));
@@ -197,6 +198,12 @@ where
         }
         self.commit_only = None;
         self.send(request).await
+    }
+
+    /// Whether the follower may apply entries late. It may not if it has consumers, nor in the
+    /// metadata Raft group, because every broker acts on its commits.
+    fn may_delay(&self) -> bool {
+        !self.has_readers && self.link.group != RaftGroupId::METADATA
     }
 
     async fn send_commit(&mut self) -> Result<(), RpcError> {
@@ -228,7 +235,7 @@ where
         let link = self.link;
         let next_at = link.peers.learner_throttle.take(link.group, term, link.peer.node(), bytes);
         self.next_at = next_at.map(|at| (term, at));
-        let stragglers = link.stragglers.as_ref().filter(|_| link.group != RaftGroupId::METADATA);
+        let stragglers = link.stragglers.as_ref().filter(|_| self.may_delay());
         self.next_burst =
             stragglers.and_then(|all| all.next_burst(link.peer.node(), entries, bytes));
         Ok(())
@@ -237,7 +244,7 @@ where
     /// Decides whether a request of `bytes` goes without the commit index. That is possible only if
     /// it `has_uncommitted` entries, because their commit then causes another request.
     fn withholds_commit(&mut self, has_uncommitted: bool, bytes: usize) -> bool {
-        let may_wait = has_uncommitted && self.link.group != RaftGroupId::METADATA;
+        let may_wait = has_uncommitted && self.may_delay();
         if let Some((at, since)) = self.commit_sent.as_mut().filter(|_| may_wait) {
             *since += bytes;
             if at.elapsed() < APPLY_INTERVAL && *since < APPLY_BYTES {

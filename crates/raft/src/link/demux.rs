@@ -22,6 +22,7 @@ use tokio_stream::StreamExt;
 use super::server::{Host, RequestHandler, not_here};
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, Proposal, TypeConfig};
+use crate::replica::follower_reads::FollowerReads;
 use crate::runtime::mpsc;
 use crate::store::disk_space::DiskSpace;
 
@@ -138,6 +139,9 @@ impl Demux {
             && let Ok(vote) = wire::vote_in(*vote)
         {
             handler.check_acked(vote, wire::position_in(*acked));
+        }
+        if let RequestBody::Append(v1::AppendRequest { commit: Some(commit), .. }) = &body {
+            handler.follower_reads().record_commit(wire::position_in(*commit).index);
         }
         match body {
             RequestBody::Append(append) => match wire::append_in(append) {
@@ -262,7 +266,8 @@ impl Demux {
         let sender = self.streams.entry(stream).or_insert_with(|| {
             let (sender, requests) = mpsc::channel(STREAM_WINDOW * 2);
             let results = handler.append(Box::pin(requests));
-            let responding = respond_to_appends(stream, results, self.responses.clone());
+            let reads = Arc::clone(handler.follower_reads());
+            let responding = respond_to_appends(stream, results, reads, self.responses.clone());
             self.calls.spawn(async move {
                 responding.await;
                 drop(pending);
@@ -281,13 +286,17 @@ impl Demux {
 async fn respond_to_appends(
     stream: u64,
     mut results: BoxStream<'static, Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>>,
+    reads: Arc<FollowerReads>,
     responses: mpsc::Sender<RaftResponse>,
 ) {
     while let Some(result) = results.next().await {
-        let body = match result {
+        let mut body = match result {
             Ok(result) => wire::append_response_out(result),
             Err(fatal) => ResponseBody::Unavailable(fatal.to_string()),
         };
+        if let ResponseBody::Append(success) = &mut body {
+            success.has_readers = reads.has_readers();
+        }
         if responses.try_send(RaftResponse { stream, body: Some(body) }).is_err() {
             return;
         }

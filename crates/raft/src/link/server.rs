@@ -27,6 +27,7 @@ use super::wire::Candidacy;
 use super::{read_log, wire};
 use crate::config::{TypeConfig, Vote};
 use crate::environment::executor::Executor;
+use crate::replica::follower_reads::FollowerReads;
 use crate::runtime::mpsc;
 use crate::store::disk_space::DiskSpace;
 
@@ -56,6 +57,8 @@ pub(crate) trait RequestHandler: Send + Sync + fmt::Debug {
     /// the entry at `acked`, so the log should still have that entry. `vote` holds the leader's
     /// term and node id.
     fn check_acked(&self, vote: Vote, acked: LogPosition);
+    /// The state of the consumers that read from this replica.
+    fn follower_reads(&self) -> &Arc<FollowerReads>;
     /// Handles a vote request.
     fn vote(
         &self,

@@ -223,7 +223,10 @@ pub(crate) fn vote_reply_in(reply: v1::VoteReply) -> Result<VoteResponse<TypeCon
 /// Converts the result of one append request to protobuf.
 pub(crate) fn append_response_out(response: AppendResult<TypeConfig>) -> Body {
     match response {
-        Ok(last) => Body::Append(v1::AppendSuccess { last: last.as_ref().map(log_id_out) }),
+        Ok(last) => Body::Append(v1::AppendSuccess {
+            last: last.as_ref().map(log_id_out),
+            has_readers: false,
+        }),
         Err(AppendError::Conflict { log_id, .. }) => Body::Conflict(log_id_out(&log_id)),
         Err(AppendError::HigherVote(vote)) => Body::HigherVote(vote_out(&vote)),
     }

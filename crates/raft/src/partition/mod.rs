@@ -4,6 +4,7 @@
 //! entries. Reads go directly to the log and stop at the high watermark. Retention is decided by
 //! the leader and replicated as a trim command, so all replicas agree on the log start offset.
 
+mod followers;
 mod queues;
 pub(crate) mod read;
 mod retention;

@@ -123,7 +123,7 @@ impl Failover {
         *self.heard.locked() = Some(Instant::now());
     }
 
-    fn heard(&self) -> Option<Instant> {
+    pub(super) fn heard(&self) -> Option<Instant> {
         *self.heard.locked()
     }
 

@@ -12,6 +12,7 @@ use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
 use tracing::debug;
 
 use super::Replica;
+use super::follower_reads::FollowerReads;
 use super::leadership::Role;
 use crate::config::{TypeConfig, Vote, log_id};
 use crate::link::server::RequestHandler;
@@ -151,6 +152,10 @@ impl RequestHandler for Replica {
             let leads = vote.leader_id.voted_for == replica.me && vote.is_committed();
             if leads { Ok(vote) } else { Err("this broker is no longer the leader".to_owned()) }
         })
+    }
+
+    fn follower_reads(&self) -> &Arc<FollowerReads> {
+        &self.follower_reads
     }
 
     fn log(&self) -> Arc<Log> {

@@ -15,6 +15,7 @@ pub(crate) mod catch_up_barrier;
 pub(crate) mod commands;
 mod election_timer;
 mod failover;
+pub(crate) mod follower_reads;
 pub(crate) mod handle;
 mod handler;
 mod heartbeat;
@@ -38,11 +39,13 @@ use openraft::{Raft, RaftMetrics};
 use tidelog_log::Log;
 use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::debug;
 
 use self::catch_up_barrier::CatchUpBarrier;
 use self::election_timer::ElectionTimer;
 use self::failover::Failover;
+use self::follower_reads::FollowerReads;
 use self::leadership::{Leadership, Timers, failure, track_leadership};
 use self::metrics::latest;
 use self::quiescence::Quiescence;
@@ -91,6 +94,7 @@ pub(crate) struct Replica {
     election_timer: Arc<ElectionTimer>,
     failover: Arc<Failover>,
     rounds: Arc<Rounds>,
+    pub(crate) follower_reads: Arc<FollowerReads>,
     /// Set to true to abort whatever openraft is waiting for, so that it can stop.
     closing: Arc<watch::Sender<bool>>,
 }
@@ -158,6 +162,7 @@ impl Replica {
             election_timer,
             failover,
             rounds: Arc::default(),
+            follower_reads: Arc::default(),
             closing,
         };
         if !is_caught_up {
@@ -176,6 +181,11 @@ impl Replica {
     pub(crate) fn failure(&self) -> Option<String> {
         let has_ended = self.leadership.has_changed().is_err();
         has_ended.then(|| failure(&self.raft)).flatten()
+    }
+
+    /// When this follower last got a message from its leader, including a coalesced heartbeat.
+    pub(crate) fn heard_from_leader(&self) -> Option<Instant> {
+        self.failover.heard().max(self.quiescence.followed())
     }
 
     /// Returns the voters.

@@ -115,14 +115,17 @@ impl Script {
             return ResponseBody::Conflict(prev);
         }
         let Some(entry) = append.entries.last() else {
-            return ResponseBody::Append(v1::AppendSuccess { last: append.prev });
+            return ResponseBody::Append(v1::AppendSuccess {
+                has_readers: false,
+                last: append.prev,
+            });
         };
         if self.withholds.is_none() {
             return ResponseBody::Unavailable("the follower takes no entries".to_owned());
         }
         self.last = self.last.max(entry.index);
         let last = Some(RaftLogId { term: entry.term, index: entry.index });
-        ResponseBody::Append(v1::AppendSuccess { last })
+        ResponseBody::Append(v1::AppendSuccess { has_readers: false, last })
     }
 }
 

@@ -2,10 +2,12 @@
 
 use std::ops::RangeInclusive;
 
-use super::{ConfigType, ConfigValue};
+use super::{ConfigType, ConfigValue, RACK_BYTES_MAX};
 
 /// The longest value in bytes. Older versions of the Kafka protocol cannot encode a longer string.
 const VALUE_BYTES_MAX: usize = i16::MAX as usize;
+/// The most racks in a list.
+const RACKS_MAX: usize = 16;
 
 /// The values that a config accepts, and its default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub(super) enum Rule {
     Version { default: &'static str },
     /// `*`, or a list of `partition:broker` pairs. The default is the empty list.
     Replicas,
+    /// A list of rack names. The default is the empty list.
+    Racks,
     /// Any short text without control characters. The default is empty.
     Text { bytes_max: usize },
 }
@@ -48,7 +52,7 @@ impl Rule {
             Self::Word(words) => ConfigValue::Word(words[0]),
             Self::Flag { default } => ConfigValue::Word(if default { "true" } else { "false" }),
             Self::Version { default } => ConfigValue::Word(default),
-            Self::Replicas | Self::Text { .. } => ConfigValue::Word(""),
+            Self::Replicas | Self::Racks | Self::Text { .. } => ConfigValue::Word(""),
         }
     }
 
@@ -59,11 +63,11 @@ impl Rule {
             Self::Ratio { .. } => ConfigType::Double,
             Self::Word(_) | Self::Version { .. } | Self::Text { .. } => ConfigType::String,
             Self::Flag { .. } => ConfigType::Boolean,
-            Self::Replicas => ConfigType::List,
+            Self::Replicas | Self::Racks => ConfigType::List,
         }
     }
 
-    /// Parses a config value. Don't use this for a version, a list of replicas or a text, which
+    /// Parses a config value. Don't use this for a version, a list or a text, which
     /// `ConfigValue` cannot represent. Validate those with [`Rule::canonical`].
     pub(super) fn parse(self, text: &str) -> Option<ConfigValue> {
         match self {
@@ -79,7 +83,7 @@ impl Rule {
                 words.iter().find(|word| **word == text).map(|word| ConfigValue::Word(word))
             }
             Self::Flag { .. } => Self::Word(&["false", "true"]).parse(text),
-            Self::Version { .. } | Self::Replicas | Self::Text { .. } => None,
+            Self::Version { .. } | Self::Replicas | Self::Racks | Self::Text { .. } => None,
         }
     }
 
@@ -87,6 +91,7 @@ impl Rule {
     pub(super) fn canonical(self, text: &str) -> Option<String> {
         let is_valid = match self {
             Self::Version { .. } => is_version(text),
+            Self::Racks => return racks(text),
             Self::Replicas => matches!(text, "" | "*") || text.split(',').all(is_replica),
             Self::Text { bytes_max } => text.len() <= bytes_max && !text.contains(char::is_control),
             _ => return self.parse(text).map(|value| value.to_string()),
@@ -114,6 +119,7 @@ impl Rule {
                 words.iter().map(|word| format!("{word:?}")).collect::<Vec<_>>().join(", ")
             ),
             Self::Flag { .. } => "true or false".to_owned(),
+            Self::Racks => format!("up to {RACKS_MAX} rack names, separated by commas"),
             Self::Version { default } => format!("a Kafka version, such as {default}"),
             Self::Text { bytes_max } => {
                 format!("up to {bytes_max} bytes without control characters")
@@ -133,6 +139,16 @@ fn permille(text: &str) -> Option<u16> {
     }
     let thousandths: u16 = format!("{whole}{decimals:0<3}").parse().ok()?;
     (thousandths <= 1000).then_some(thousandths)
+}
+
+/// Validates a list of racks, and removes the spaces around its names.
+fn racks(text: &str) -> Option<String> {
+    let names: Vec<_> = text.split(',').map(str::trim).collect();
+    let is_name = |name: &&str| {
+        (1..=RACK_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
+    };
+    (names == [""] || names.len() <= RACKS_MAX && names.iter().all(is_name))
+        .then(|| names.join(","))
 }
 
 fn is_version(text: &str) -> bool {

@@ -20,6 +20,7 @@ use super::event_config::{
     DEDUP_WINDOW_MS, DEDUP_WINDOW_MS_DEFAULT, KEY_HASH, KEY_INDEX, KEY_PARTITION_DELIMITER,
     KEY_SCHEMA_VALIDATION, KEY_VERSIONS, RECORD_FORMAT, VALUE_SCHEMA_VALIDATION,
 };
+use super::leaders::LEADER_RACKS;
 use super::queues::QUEUE_PROTECTION;
 
 pub(super) const TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
@@ -51,8 +52,8 @@ pub struct ConfigSpec {
     key: Option<ConfigKey>,
     pub(super) rule: Rule,
     has_effect: bool,
-    /// The feature level of a config for keys, schemas or queues. Only a topic can have such a
-    /// config.
+    /// The feature level of a config that Kafka lacks. Of those, only `leader.racks` can be a
+    /// cluster-wide default.
     pub(super) since: Option<FeatureLevel>,
 }
 
@@ -137,6 +138,7 @@ static SPECS: &[ConfigSpec] = &[
     for_keys(KEY_PARTITION_DELIMITER, Rule::Text { bytes_max: 16 }),
     for_schemas(KEY_SCHEMA_VALIDATION, VALIDATIONS),
     for_keys(KEY_VERSIONS, Rule::Flag { default: false }),
+    ConfigSpec { since: Some(FeatureLevel::ZONES), ..enforced(LEADER_RACKS, Rule::Racks) },
     stored("leader.replication.throttled.replicas", Rule::Replicas),
     stored("local.retention.bytes", Rule::number(-2, -2..=LONG_MAX, "bytes")),
     stored("local.retention.ms", Rule::number(-2, -2..=LONG_MAX, "ms")),

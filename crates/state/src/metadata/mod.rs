@@ -60,6 +60,7 @@ mod config_rule;
 mod config_spec;
 mod event_config;
 mod features;
+mod leaders;
 mod machine;
 mod moves;
 mod outcome;

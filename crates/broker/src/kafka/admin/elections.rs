@@ -67,7 +67,7 @@ async fn elect(
 ) -> Result<(), Failure> {
     let partition = view.partition(topic, number)?;
     let (code, message) = match (election, partition.leader, partition.electable_preferred_leader) {
-        (PREFERRED, Some(leader), _) if partition.replicas.first() == Some(&leader) => {
+        (PREFERRED, Some(leader), Some(preferred)) if preferred == leader => {
             (code::ELECTION_NOT_NEEDED, "the preferred replica is already the leader")
         }
         (PREFERRED, Some(_), Some(preferred)) => {

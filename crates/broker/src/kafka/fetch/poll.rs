@@ -1,5 +1,6 @@
 //! The long poll: reads a request's partitions, and reads again whenever one of them changes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{FutureExt, select_all};
@@ -22,6 +23,7 @@ pub(super) struct Poll {
     pub(super) slots: Vec<Slot>,
     pub(super) memory: Vec<Reservation>,
     isolation: Isolation,
+    rack: Option<Arc<str>>,
     deadline: Instant,
     bytes: usize,
     bytes_min: usize,
@@ -35,6 +37,7 @@ impl Poll {
             slots: Vec::new(),
             memory: Vec::new(),
             isolation: isolation(request.isolation_level),
+            rack: (!request.rack_id.is_empty()).then(|| request.rack_id.as_str().into()),
             deadline: Instant::now() + wait.min(limits::FETCH_WAIT_MAX),
             bytes: 0,
             bytes_min: size(request.min_bytes),
@@ -77,7 +80,15 @@ impl Poll {
             let named = &of_topic[0].0.topic;
             let topic = Topic::resolve(&cx.session, cx.version, &named.name, named.id);
             for (key, requested) in of_topic {
-                let slot = Slot::open(cx, &topic, key.clone(), requested, self.isolation).await;
+                let slot = Slot::open(
+                    cx,
+                    &topic,
+                    key.clone(),
+                    requested,
+                    self.isolation,
+                    self.rack.as_ref(),
+                )
+                .await;
                 self.slots.push(slot);
             }
         }
@@ -86,7 +97,7 @@ impl Poll {
     /// Reads the available batches from each partition, in turn. Only the first batch of
     /// the response may exceed a size limit, so that the consumer always makes progress (KIP-74).
     async fn read(&mut self) {
-        for slot in &mut self.slots {
+        for slot in self.slots.iter_mut().filter(|slot| slot.read_replica.is_none()) {
             while let Ok(reader) = &mut slot.reader {
                 let response_left = self.bytes_max.saturating_sub(self.bytes);
                 let bytes_max = slot.bytes_left.min(response_left);
@@ -135,7 +146,7 @@ impl Poll {
         let is_full = |slot: &Slot| slot.reader.as_ref().is_ok_and(Reader::is_behind);
         self.bytes >= self.bytes_min
             || Instant::now() >= self.deadline
-            || self.slots.iter().any(|slot| slot.reader.is_err())
+            || self.slots.iter().any(Slot::needs_action)
             || (self.bytes > 0 && (self.bytes >= self.bytes_max || self.slots.iter().any(is_full)))
     }
 

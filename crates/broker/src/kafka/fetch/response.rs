@@ -69,6 +69,7 @@ fn partition_data(cx: &Context, slot: Slot, redirects: &mut Redirects) -> Partit
         last_stable_offset: watermarks.last_stable.to_wire(),
         log_start_offset: watermarks.log_start.to_wire(),
         aborted_transactions: Some(aborted),
+        preferred_read_replica: slot.read_replica.map_or(-1, |broker| broker.0.cast_signed()),
         records: records(slot.batches),
         ..Default::default()
     }

@@ -240,7 +240,7 @@ impl FetchSession {
             }
             _ => _ = self.due.insert(partition.turn, key),
         }
-        has_records || slot.reader.is_err() || previous != partition.reported
+        has_records || slot.needs_action() || previous != partition.reported
     }
 }
 

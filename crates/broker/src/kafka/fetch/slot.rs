@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tidelog_core::{Error, Reader};
 use tidelog_kafka::Uuid;
 use tidelog_kafka::messages::fetch::{FetchPartition, FetchTopic};
-use tidelog_types::Offset;
 use tidelog_types::batch::SharedBatch;
 use tidelog_types::transaction::{AbortedSet, Isolation};
+use tidelog_types::{BrokerId, ErrorCode, Offset};
 
 use super::size;
 use crate::kafka::Context;
@@ -17,6 +17,8 @@ use crate::kafka::topic::{Topic, leader_epoch};
 pub(super) struct Slot {
     pub(super) key: PartitionKey,
     pub(super) reader: Result<Reader, Error>,
+    /// The follower that the client should read from instead (KIP-392).
+    pub(super) read_replica: Option<BrokerId>,
     pub(super) batches: Vec<SharedBatch>,
     pub(super) aborted: AbortedSet,
     /// How many more bytes may be read before reaching the request's `partition_max_bytes`.
@@ -53,14 +55,34 @@ impl Slot {
         key: PartitionKey,
         requested: &FetchPartition,
         isolation: Isolation,
+        rack: Option<&Arc<str>>,
     ) -> Self {
+        let offset = requested.fetch_offset;
         let epoch = leader_epoch(requested.current_leader_epoch);
         let reader = match topic.partition(key.index) {
-            Ok(at) => cx.session.polling_reader(at, requested.fetch_offset, epoch, isolation).await,
+            Ok(at) => match (cx.session.polling_reader(at, offset, epoch, isolation).await, rack) {
+                (Err(error), Some(rack)) if error.error_code() == Ok(ErrorCode::NotLeader) => {
+                    cx.session.polling_follower_reader(at, rack, offset, isolation)
+                }
+                (opened, _) => opened,
+            },
             Err(error) => Err(error),
         };
         let bytes_left = size(requested.partition_max_bytes);
-        Self { key, reader, batches: Vec::new(), aborted: AbortedSet::default(), bytes_left }
+        let read_replica = rack.and_then(|rack| Some(reader.as_ref().ok()?.read_replica(rack)?.0));
+        Self {
+            key,
+            reader,
+            read_replica,
+            batches: Vec::new(),
+            aborted: AbortedSet::default(),
+            bytes_left,
+        }
+    }
+
+    /// Whether the client must act on this partition's response, which therefore does not wait.
+    pub(super) fn needs_action(&self) -> bool {
+        self.reader.is_err() || self.read_replica.is_some()
     }
 
     /// The partition's offsets as of the last read, or `None` after an error.

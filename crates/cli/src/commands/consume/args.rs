@@ -48,6 +48,9 @@ pub(crate) struct ConsumeArgs {
     /// Read only these partitions; repeatable or comma-separated
     #[arg(short, long = "partition", value_name = "N", value_delimiter = ',')]
     pub(crate) partitions: Vec<u32>,
+    /// Read from the replicas in this rack, where they are up to date
+    #[arg(long, value_name = "RACK")]
+    pub(crate) rack: Option<String>,
     /// The output format of records.
     #[command(flatten)]
     pub(crate) record_format: RecordFormat,

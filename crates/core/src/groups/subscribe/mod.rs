@@ -18,13 +18,14 @@ use futures_util::stream::{BoxStream, unfold};
 use tidelog_proto::v1::offset_spec::Spec;
 
 use tidelog_proto::v1::{Error, OffsetBound, SubscribeOpen, SubscribeRequest, SubscribeResponse};
+use tidelog_state::metadata::RACK_BYTES_MAX;
 use tidelog_types::ErrorCode;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::Session;
 use crate::auth::{Operation, Resource};
 use crate::limits::budget::Reservation;
-use crate::request::{group_name, invalid, isolation};
+use crate::request::{at_most, group_name, invalid, isolation};
 use crate::security::call_limits::Class;
 use task::Subscriber;
 
@@ -78,6 +79,7 @@ fn check(session: &Session, open: &SubscribeOpen) -> Result<Spec, Error> {
     let group = group_name(&open.group_id)?;
     session.authorize(Operation::Read, Resource::Group(group.as_str()))?;
     isolation(open.isolation)?;
+    at_most(open.rack.len(), RACK_BYTES_MAX, "bytes in a rack")?;
     let Some(subscription) = &open.subscription else {
         return Err(invalid("subscription is missing: set topics or a topic pattern"));
     };

@@ -70,6 +70,7 @@ pub(super) struct Source {
     pub(super) topic_id: String,
     pub(super) start: Spec,
     pub(super) isolation: v1::Isolation,
+    pub(super) rack: String,
     /// Limits how many chunks the subscription buffers.
     pub(super) chunk_permits: Arc<Semaphore>,
 }
@@ -238,6 +239,7 @@ impl Source {
             max_bytes: bytes_max as u32,
             max_wait_ms: wait_ms,
             isolation: self.isolation.into(),
+            rack: self.rack.clone(),
         };
         loop {
             match records::fetch(&self.session, &request, &self.topic_id).await.map(|it| it.0) {

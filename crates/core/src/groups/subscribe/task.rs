@@ -66,6 +66,7 @@ pub(super) struct Subscriber {
     membership: Membership,
     start: Spec,
     isolation: tidelog_proto::v1::Isolation,
+    rack: String,
     held: BTreeMap<PartitionKey, OwnedPartition>,
     leaving: BTreeMap<PartitionKey, Revoking>,
     /// The partition whose records were sent last. The partitions take turns, so that none is
@@ -128,6 +129,7 @@ impl Subscriber {
             leaving: BTreeMap::new(),
             turn: None,
             isolation,
+            rack: open.rack,
             credit: open.credit_records.min(limits::SUBSCRIBE_CREDIT_MAX),
             outstanding: 0,
             queued: vec![opened],
@@ -375,6 +377,7 @@ impl Subscriber {
             topic_id: assigned.topic_id.clone(),
             start: committed.map_or(self.start, Spec::Offset),
             isolation: self.isolation,
+            rack: self.rack.clone(),
             chunk_permits: Arc::clone(&self.chunk_permits),
         };
         let puller = Puller::start(source, self.chunk_sender.clone());

@@ -16,6 +16,7 @@ pub use forecast::{RebuildForecast, forecast_rebuild};
 pub use rebalance::{rebalance, respread};
 pub use replication_factor::change_replication_factor;
 
+use super::leaders::LeaderRacks;
 use super::{Broker, Machine, PartitionMove};
 
 /// The planner's inputs besides the metadata.
@@ -103,7 +104,8 @@ pub fn widen(machine: &Machine, topic: TopicId, replicas: usize, inputs: PlanInp
 
 /// A partition with its current and planned replicas.
 #[derive(Debug)]
-struct Placement {
+struct Placement<'a> {
+    leader_racks: LeaderRacks<'a>,
     group: RaftGroupId,
     before: Vec<BrokerId>,
     replicas: Vec<BrokerId>,
@@ -115,7 +117,7 @@ struct Placement {
 /// A plan in progress: all movable partitions, and the broker loads that result.
 #[derive(Debug)]
 struct Planner<'a> {
-    placements: Vec<Placement>,
+    placements: Vec<Placement<'a>>,
     loads: BTreeMap<BrokerId, Load>,
     loads_before: BTreeMap<BrokerId, Load>,
     /// Each broker's rack. A broker without a rack counts as its own rack.
@@ -135,6 +137,7 @@ impl<'a> Planner<'a> {
         let placements =
             machine.live_partitions().filter(|(_, partition)| !partition.is_creating());
         let placements = placements.map(|(group, partition)| Placement {
+            leader_racks: machine.leader_racks(group.topic),
             group,
             before: partition.replicas.clone(),
             replicas: partition.replicas.clone(),
@@ -155,20 +158,21 @@ impl<'a> Planner<'a> {
             moved: 0,
         };
         for placement in &planner.placements {
-            for (n, id) in placement.replicas.iter().enumerate() {
+            for id in &placement.replicas {
                 if let Some(load) = planner.loads.get_mut(id) {
                     load.replicas += 1;
                     load.bytes += placement.bytes;
-                    load.leaders += u64::from(n == 0);
                 }
             }
         }
+        planner.count_leaders();
         planner.loads_before = planner.loads.clone();
         planner
     }
 
     /// Returns the plan, with a move for each partition whose replicas changed.
-    fn plan(self) -> Plan {
+    fn plan(mut self) -> Plan {
+        self.count_leaders();
         let moved =
             self.placements.into_iter().filter(|placement| placement.replicas != placement.before);
         let moves =
@@ -176,6 +180,28 @@ impl<'a> Planner<'a> {
         let both =
             self.loads_before.into_iter().map(|(id, before)| (id, (before, self.loads[&id])));
         Plan { moves: moves.collect(), loads: both.collect() }
+    }
+
+    /// The replicas of a partition in the earliest rack of `leader.racks` that has one, or else all.
+    /// The first is the preferred leader.
+    fn leader_candidates(&self, at: usize) -> impl Iterator<Item = BrokerId> {
+        let Placement { replicas, leader_racks, .. } = &self.placements[at];
+        let rank = move |id: &BrokerId| leader_racks.rank(self.racks.get(id)?.0);
+        let best = replicas.iter().filter_map(rank).min();
+        replicas.iter().copied().filter(move |id| rank(id) == best)
+    }
+
+    fn leader(&self, at: usize) -> BrokerId {
+        self.leader_candidates(at).next().expect("a partition has a replica")
+    }
+
+    /// Counts each broker's preferred leaderships again, after replicas have moved.
+    fn count_leaders(&mut self) {
+        self.loads.values_mut().for_each(|load| load.leaders = 0);
+        for at in 0..self.placements.len() {
+            let leader = self.leader(at);
+            self.loads.entry(leader).and_modify(|load| load.leaders += 1);
+        }
     }
 
     /// Whether the plan can move `more` additional partitions without exceeding its limit,
@@ -229,17 +255,15 @@ impl<'a> Planner<'a> {
     fn relocate(&mut self, at: usize, old: BrokerId, new: BrokerId) {
         let placement = &self.placements[at];
         let n = placement.replicas.iter().position(|id| *id == old).expect("it holds a replica");
-        let (bytes, leads) = (placement.bytes, u64::from(n == 0));
+        let bytes = placement.bytes;
         self.change(at, |replicas| replicas[n] = new);
         if let Some(load) = self.loads.get_mut(&old) {
             load.replicas -= 1;
             load.bytes -= bytes;
-            load.leaders -= leads;
         }
         if let Some(load) = self.loads.get_mut(&new) {
             load.replicas += 1;
             load.bytes += bytes;
-            load.leaders += leads;
         }
     }
 }

@@ -161,6 +161,7 @@ impl Planner<'_> {
     /// has at least two fewer, either directly or along a chain of brokers. This repeats until no
     /// such transfer is possible.
     fn even_leaders(&mut self) {
+        self.count_leaders();
         loop {
             let by_leaders = self.by_load(|load| load.leaders);
             let path = by_leaders.iter().rev().find_map(|(id, leads)| self.path(*id, *leads));
@@ -168,7 +169,7 @@ impl Planner<'_> {
             for (at, to) in path {
                 let replicas = &self.placements[at].replicas;
                 let n = replicas.iter().position(|id| *id == to).expect("it holds a replica");
-                let from = replicas[0];
+                let from = self.leader(at);
                 self.change(at, |replicas| replicas.swap(0, n));
                 self.loads.entry(from).and_modify(|load| load.leaders -= 1);
                 self.loads.entry(to).and_modify(|load| load.leaders += 1);
@@ -181,25 +182,25 @@ impl Planner<'_> {
     /// broker must have at least two fewer preferred leaderships than `from`, which has `leads`.
     fn path(&self, from: BrokerId, leads: u64) -> Option<Vec<(usize, BrokerId)>> {
         let mut led: BTreeMap<BrokerId, Vec<usize>> = BTreeMap::new();
-        for (at, placement) in self.placements.iter().enumerate() {
-            led.entry(placement.replicas[0]).or_default().push(at);
+        for at in 0..self.placements.len() {
+            led.entry(self.leader(at)).or_default().push(at);
         }
         let mut predecessors: BTreeMap<BrokerId, (usize, BrokerId)> = BTreeMap::new();
         let mut queue = VecDeque::from([from]);
         while let Some(here) = queue.pop_front() {
             for at in led.get(&here).into_iter().flatten() {
-                for next in &self.placements[*at].replicas[1..] {
-                    let Some(load) = self.loads.get(next).filter(|_| *next != from) else {
+                for next in self.leader_candidates(*at).skip(1) {
+                    let Some(load) = self.loads.get(&next).filter(|_| next != from) else {
                         continue;
                     };
-                    if predecessors.contains_key(next) {
+                    if predecessors.contains_key(&next) {
                         continue;
                     }
-                    predecessors.insert(*next, (*at, here));
+                    predecessors.insert(next, (*at, here));
                     if load.leaders + 2 <= leads {
-                        return Some(trace_path(&predecessors, from, *next));
+                        return Some(trace_path(&predecessors, from, next));
                     }
-                    queue.push_back(*next);
+                    queue.push_back(next);
                 }
             }
         }

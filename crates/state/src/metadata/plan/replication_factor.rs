@@ -74,7 +74,7 @@ impl Planner<'_> {
             let is_voter = partition.voters.iter().any(|node| node.broker == **id);
             let load = self.loads.get(id).map(|load| (load.replicas, load.bytes));
             let in_rack = self.in_rack_of(at, **id, None);
-            let is_preferred_leader = *position == 0;
+            let is_preferred_leader = self.placements[at].replicas[*position] == self.leader(at);
             let (is_live, takes_replicas) = (live.contains(id), load.is_some());
             (
                 is_live,
@@ -93,14 +93,10 @@ impl Planner<'_> {
     fn remove(&mut self, at: usize, position: usize) {
         let (old, bytes) = (self.placements[at].replicas[position], self.placements[at].bytes);
         self.change(at, |replicas| replicas.retain(|id| *id != old));
-        let leaders = u64::from(position == 0);
+
         if let Some(load) = self.loads.get_mut(&old) {
             load.replicas -= 1;
             load.bytes -= bytes;
-            load.leaders -= leaders;
-        }
-        if let Some(load) = self.loads.get_mut(&self.placements[at].replicas[0]) {
-            load.leaders += leaders;
         }
     }
 

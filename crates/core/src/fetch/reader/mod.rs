@@ -5,6 +5,8 @@
 //! a list of the aborted transactions, and skip those themselves. For all other clients, the reader
 //! replaces aborted batches and markers with batches that have no records.
 
+mod rack;
+
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
@@ -20,7 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
-use crate::cluster::hosted::can_serve;
+
 use crate::partition::{Batches, LogReader, Need, Serving, epoch_end, is_visible};
 use crate::partition::{complete_from, fresh_view, read_error, resolve, serving};
 use crate::request::{PartitionRef, invalid};
@@ -48,7 +50,7 @@ pub struct Start {
     pub isolation: Isolation,
 }
 
-/// Reads the committed batches of one partition from its leader, in order.
+/// Reads the committed batches of one partition, in order.
 ///
 /// [`Session::reader`] confirms the leadership with a quorum. Reads after that are local.
 #[derive(Debug)]
@@ -63,6 +65,8 @@ pub struct Reader {
     view: Watermarks,
     /// Whether the client skips markers and aborted batches itself.
     client_filters: bool,
+    /// The consumer's rack, if this replica serves it as a follower.
+    follower_in: Option<Arc<str>>,
     next: Offset,
     until: Option<Offset>,
     /// Whether the reader serves only one request. Such a reader saves its disk read throttle
@@ -201,6 +205,7 @@ impl Reader {
             changes: log.partition.watch_watermarks(),
             log,
             client_filters: false,
+            follower_in: None,
             view,
             next,
             until: None,
@@ -318,14 +323,14 @@ impl Reader {
         bytes_max: usize,
     ) -> Result<Option<Fetched>, Error> {
         self.session.authorize(Operation::Read, Resource::Topic(self.replica.topic.as_str()))?;
-        let leadership = *self.leadership.borrow_and_update();
-        if !can_serve(&leadership) || self.session.core.is_stopping() {
+        if !self.is_served() || self.session.core.is_stopping() {
             return Err(self.cluster.not_leader(self.replica.group));
         }
         self.refresh();
         let (offset, Progress { log_start, high_watermark, .. }) = (self.next, self.view.progress);
         if offset < log_start {
-            return Err(read_error(&ReadError::OutOfRange { offset, log_start, high_watermark }));
+            let error = read_error(&ReadError::OutOfRange { offset, log_start, high_watermark });
+            return Err(self.for_consumer(error));
         }
         self.held_until = self.log.throttled_until(self.next).max(self.over_quota_until());
         if bytes_wanted == 0 || self.next >= self.readable() || self.held_until.is_some() {
@@ -352,8 +357,9 @@ impl Reader {
     /// If the replica was removed from this broker.
     pub async fn changed(&mut self, deadline: Instant) -> Result<(), Error> {
         let deadline = self.held_until.map_or(deadline, |until| until.min(deadline));
+        let recheck = self.recheck_due();
         let Self { session, leadership, access, changes, .. } = self;
-        let changed = any_change(session, leadership, access, changes);
+        let changed = any_change(session, leadership, access, changes, recheck);
         let changed = timeout_at(deadline, changed).await.unwrap_or(Ok(()));
         changed.map_err(|_| self.cluster.not_leader(self.replica.group))
     }
@@ -365,7 +371,10 @@ impl Reader {
         let mut leadership = self.leadership.clone();
         let mut access = self.access.clone();
         let mut changes = self.changes.clone();
-        async move { _ = any_change(&session, &mut leadership, &mut access, &mut changes).await }
+        let recheck = self.recheck_due();
+        async move {
+            _ = any_change(&session, &mut leadership, &mut access, &mut changes, recheck).await
+        }
     }
 
     /// Waits until there are records or `deadline` passes. If disk reads are being throttled, also
@@ -373,9 +382,16 @@ impl Reader {
     pub(super) async fn wait_for_records(&mut self, deadline: Instant) {
         self.refresh();
         // A timeout is not an error: the read is just empty.
-        while !self.is_behind()
-            && matches!(timeout_at(deadline, self.changes.changed()).await, Ok(Ok(())))
-        {
+        while !self.is_behind() {
+            let recheck = self.recheck_due();
+            let keeps_waiting = tokio::select! {
+                biased;
+                changed = timeout_at(deadline, self.changes.changed()) => matches!(changed, Ok(Ok(()))),
+                () = recheck => self.is_served(),
+            };
+            if !keeps_waiting {
+                break;
+            }
             self.refresh();
         }
         if let Some(until) = self.log.throttled_until(self.next) {
@@ -401,7 +417,7 @@ impl Reader {
         if self.is_short_lived {
             self.replica.read_pause.send_replace(self.log.pause);
         }
-        let Batches { mut batches, aborted } = read?;
+        let Batches { mut batches, aborted } = read.map_err(|error| self.for_consumer(error))?;
         let mut without_batches = self.next;
         if let Some(until) = self.until
             && batches.last().is_some_and(|last| last.base_offset() >= until)
@@ -453,6 +469,7 @@ async fn any_change(
     leadership: &mut watch::Receiver<Leadership>,
     access: &mut AccessWatch,
     watermarks: &mut watch::Receiver<Watermarks>,
+    recheck: impl Future<Output = ()>,
 ) -> Result<(), watch::error::RecvError> {
     tokio::select! {
         biased;
@@ -460,5 +477,6 @@ async fn any_change(
         () = session.stopped() => Ok(()),
         () = access.changed(session) => Ok(()),
         changed = watermarks.changed() => changed,
+        () = recheck => Ok(()),
     }
 }
