@@ -59,6 +59,12 @@ impl Credentials {
         }
     }
 
+    /// The value of an `authorization` header with the scheme `Basic`.
+    #[must_use]
+    pub fn basic_header(user: &str, secret: &str) -> String {
+        format!("Basic {}", STANDARD.encode(format!("{user}:{secret}")))
+    }
+
     /// Parses a SASL PLAIN message (RFC 4616).
     ///
     /// # Errors

@@ -5,7 +5,7 @@ use clap::{Parser, Subcommand};
 pub use crate::terminal::BasicOptions as Globals;
 
 use crate::commands::{
-    acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, partition,
+    acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, mirror, partition,
     produce, queue, quota, schema, security, server, tail, token, topic, transaction, user, why,
 };
 use crate::lab::{bench, demo, local};
@@ -76,6 +76,9 @@ pub(crate) enum Command {
     /// Inspect and abort transactions
     #[command(subcommand)]
     Transaction(transaction::TransactionCommand),
+    /// Copy topics from Kafka or another Tidelog cluster, with the same offsets
+    #[command(subcommand)]
+    Mirror(mirror::MirrorCommand),
     /// Inspect the cluster and manage its brokers
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),

@@ -61,7 +61,7 @@ pub use terminal::{
 
 use args::{Cli, Command, TopicSubcommand};
 use commands::{
-    acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, partition,
+    acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, mirror, partition,
     produce, queue, quota, schema, security, server, tail, token, topic, transaction, user,
     version, why,
 };
@@ -111,6 +111,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Schema(command) => block_on(schema::run(globals, command)),
         Command::Why(args) => block_on(why::run(globals, &args)),
         Command::Transaction(command) => block_on(transaction::run(globals, command)),
+        Command::Mirror(command) => block_on(mirror::run(globals, command)),
         Command::Group(command) => group::run(globals, command),
         Command::Cluster(command) => cluster::run(globals, command),
         Command::Partition(command) => partition::run(globals, command),

@@ -123,6 +123,7 @@ pub mod events;
 mod fetch;
 mod group;
 pub mod keys;
+pub mod mirrors;
 mod producer;
 pub mod queue;
 mod reader;

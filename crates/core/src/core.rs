@@ -26,6 +26,7 @@ use crate::groups::coordinator::{Lags, Sessions};
 use crate::identity::Identity;
 use crate::index::{self, Index};
 use crate::limits::budget::Budget;
+use crate::mirror::MirrorRuntime;
 use crate::queues::QueueRuntime;
 use crate::schemas::ParsedSchemas;
 use crate::security::Security;
@@ -60,6 +61,8 @@ pub struct Core {
     pub(crate) completions: Completions,
     /// The tasks and counters of queues.
     pub(crate) queues: QueueRuntime,
+    /// The sources and the progress of mirrors.
+    pub(crate) mirrors: MirrorRuntime,
     /// The index of records by key and id.
     pub(crate) index: Index,
     /// The tasks that decide conditional and deduplicated appends.
@@ -108,6 +111,7 @@ impl Core {
         let received = config.limits.receive_bytes;
         let validations_max = limits::validations_max(&config);
         Arc::new(Self {
+            mirrors: MirrorRuntime::new(&config.mirror),
             config,
             env,
             authorizer,

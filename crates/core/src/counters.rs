@@ -117,6 +117,8 @@ pub(crate) struct Counters {
     pub(crate) fetch_records: Counter,
     /// Bytes of batches sent to consumers.
     pub(crate) fetch_bytes: Counter,
+    /// The part of those that followers have served.
+    pub(crate) follower_fetch_bytes: Counter,
     /// How long reads of a partition's log took.
     pub(crate) fetch_read_times: Histogram,
     /// Fetches that failed.

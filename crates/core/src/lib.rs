@@ -106,6 +106,7 @@ mod keys;
 pub mod limits;
 mod maps;
 mod metrics;
+mod mirror;
 mod network;
 mod operations;
 mod partition;

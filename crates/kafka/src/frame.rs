@@ -144,7 +144,19 @@ pub fn encode_request<C: Call>(
 /// # Errors
 /// If the frame is malformed.
 pub fn decode_response<M: Message>(version: i16, frame: Bytes) -> Result<(i32, M), DecodeError> {
-    let mut from = Decoder::new(frame, usize::MAX);
+    decode_response_within(version, frame, usize::MAX)
+}
+
+/// Like [`decode_response`], for a broker that is not trusted.
+///
+/// # Errors
+/// If the response is malformed, or has more than `elements_max` array elements in all.
+pub fn decode_response_within<M: Message>(
+    version: i16,
+    frame: Bytes,
+    elements_max: usize,
+) -> Result<(i32, M), DecodeError> {
+    let mut from = Decoder::new(frame, elements_max);
     let correlation_id = i32::read(&mut from)?;
     (from.version, from.is_flexible) = (version, M::API.is_flexible(version));
     if has_header_tags(M::API) {

@@ -35,6 +35,6 @@ pub use decoder::{DecodeError, ELEMENTS_MAX};
 pub use encoder::Frame;
 pub use frame::{
     Decoded, Header, RequestError, decode_any_request, decode_request, decode_response,
-    encode_bare, encode_request, encode_response,
+    decode_response_within, encode_bare, encode_request, encode_response,
 };
 pub use wire::{Float, Records, Uuid};

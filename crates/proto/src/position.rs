@@ -1,11 +1,15 @@
 //! Conversions between protocol messages and Tidelog's offsets, producer ids and partitions.
 
+use std::ops::Range;
+
 use tidelog_types::{
-    InvalidTopicName, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicName,
+    Gaps, InvalidTopicName, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicName,
 };
 
 use crate::v1::offset_spec::Spec;
-use crate::v1::{OffsetBound, OffsetSpec, ProducerIdentity, TopicPartition};
+use crate::v1::{
+    ListedOffset, OffsetBound, OffsetRange, OffsetSpec, ProducerIdentity, TopicPartition,
+};
 
 impl From<Spec> for OffsetSpec {
     fn from(spec: Spec) -> Self {
@@ -58,6 +62,35 @@ impl TryFrom<&TopicPartition> for tidelog_types::TopicPartition {
     fn try_from(partition: &TopicPartition) -> Result<Self, InvalidTopicName> {
         let topic = TopicName::new(&partition.topic)?;
         Ok(Self { topic, partition: PartitionId(partition.partition) })
+    }
+}
+
+impl From<Range<Offset>> for OffsetRange {
+    fn from(range: Range<Offset>) -> Self {
+        Self { start: range.start.to_wire(), end: range.end.to_wire() }
+    }
+}
+
+/// A negative offset becomes 0.
+impl From<OffsetRange> for Range<Offset> {
+    fn from(range: OffsetRange) -> Self {
+        let offset = |wire| Offset::from_wire(wire).unwrap_or_default();
+        offset(range.start)..offset(range.end)
+    }
+}
+
+impl ListedOffset {
+    /// For the latest offset: the ranges without records.
+    #[must_use]
+    pub fn to_gaps(&self) -> Gaps {
+        self.gaps.iter().copied().map(Range::from).collect()
+    }
+
+    /// For the latest offset: the most records that a consumer at offset `next` has yet to read.
+    #[must_use]
+    pub fn records_from(&self, next: i64) -> u64 {
+        let unread = OffsetRange { start: next, end: self.records_end.unwrap_or(self.offset) };
+        self.to_gaps().records_in(unread.into())
     }
 }
 

@@ -98,6 +98,7 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::UnstableOffsetCommit
         | ErrorCode::StorageError => Code::Unavailable,
         ErrorCode::ConditionFailed => Code::Aborted,
+        ErrorCode::PolicyViolation | ErrorCode::MirrorSourceFailed => Code::FailedPrecondition,
         ErrorCode::RequestTimedOut => Code::DeadlineExceeded,
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed

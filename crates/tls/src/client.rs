@@ -33,12 +33,7 @@ impl ClientTls {
     /// # Errors
     /// If a file is unusable, the key does not match, or the certificate is not valid now.
     pub fn load(ca: Option<PathBuf>, files: Option<KeyFiles>) -> Result<Self, Error> {
-        let load = move |seen: &mut Seen| {
-            let roots = roots(ca.as_deref(), seen)?;
-            let identity = files.as_ref().map(|files| files.read(seen)).transpose()?;
-            Ok(client_config(builder().with_root_certificates(roots), identity.as_ref()))
-        };
-        Ok(Self { config: Arc::new(Reloading::new(load)?), read_at: Mutex::new(Instant::now()) })
+        Self::with_protocols(ca, files, &[ALPN_GRPC])
     }
 
     /// Like [`ClientTls::load`], for a client of an HTTP/1.1 server.
@@ -46,9 +41,26 @@ impl ClientTls {
     /// # Errors
     /// If the CAs cannot be read.
     pub fn for_https(ca: Option<PathBuf>) -> Result<Self, Error> {
+        Self::with_protocols(ca, None, &[])
+    }
+
+    /// Like [`ClientTls::load`], but offers `protocols` in the handshake (ALPN) instead of gRPC.
+    ///
+    /// # Errors
+    /// As for [`ClientTls::load`].
+    pub fn with_protocols(
+        ca: Option<PathBuf>,
+        files: Option<KeyFiles>,
+        protocols: &'static [&[u8]],
+    ) -> Result<Self, Error> {
         let load = move |seen: &mut Seen| {
-            let builder = builder().with_root_certificates(roots(ca.as_deref(), seen)?);
-            Ok(Arc::new(builder.with_no_client_auth()))
+            let roots = roots(ca.as_deref(), seen)?;
+            let identity = files.as_ref().map(|files| files.read(seen)).transpose()?;
+            let mut config =
+                client_config(builder().with_root_certificates(roots), identity.as_ref());
+            Arc::make_mut(&mut config).alpn_protocols =
+                protocols.iter().map(|name| name.to_vec()).collect();
+            Ok(config)
         };
         Ok(Self { config: Arc::new(Reloading::new(load)?), read_at: Mutex::new(Instant::now()) })
     }

@@ -225,6 +225,10 @@ error_codes! {
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", Invalid;
     /// The broker has lost its data, and waits for its disk or a replacement.
     BrokerWiped = 1012, "BROKER_WIPED", Retry;
+    /// The topic is read-only, or is a mirror that has not been promoted.
+    PolicyViolation = 44, "POLICY_VIOLATION", Invalid;
+    /// A mirror's source is unreachable, misconfigured or has refused a request.
+    MirrorSourceFailed = 1013, "MIRROR_SOURCE_FAILED", Invalid;
 }
 
 impl fmt::Display for ErrorCode {

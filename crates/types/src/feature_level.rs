@@ -62,6 +62,8 @@ impl FeatureLevel {
     pub const PRIORITIES: Self = Self(16);
     /// Consumers may read from followers, and topics may name the racks of their leaders.
     pub const ZONES: Self = Self(17);
+    /// Topics may be read-only, or mirror those of another cluster.
+    pub const MIRRORING: Self = Self(18);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -91,7 +93,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 17] = [
+pub const FEATURES: [Feature; 18] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -176,6 +178,11 @@ pub const FEATURES: [Feature; 17] = [
         level: FeatureLevel::ZONES,
         name: "zones",
         allows: "reading from a follower in the consumer's rack, and the topic config leader.racks",
+    },
+    Feature {
+        level: FeatureLevel::MIRRORING,
+        name: "mirroring",
+        allows: "mirrors of other clusters, and read-only topics",
     },
 ];
 

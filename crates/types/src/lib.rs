@@ -62,6 +62,7 @@ pub mod event;
 #[cfg(tidelog_faults)]
 pub mod failpoint;
 mod feature_level;
+mod gaps;
 mod group_name;
 mod ids;
 pub mod key;
@@ -83,6 +84,7 @@ pub use deprecated::GroupId;
 pub use durability::Durability;
 pub use error_code::{ErrorCode, Kind};
 pub use feature_level::{FEATURES, Feature, FeatureLevel, FeatureLevels};
+pub use gaps::Gaps;
 pub use group_name::{
     GROUP_ID_BYTES_MAX, GroupName, InstanceId, InvalidGroupText, MemberId, TransactionalId,
 };

@@ -28,6 +28,7 @@ const SOURCES: &[(&str, &str)] = sources![
     "layout",
     "login",
     "macros",
+    "mirrors",
     "moves",
     "new_topic",
     "operations",

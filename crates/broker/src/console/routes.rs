@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 
 use super::call::{Call, Outcome};
 use super::pages::{
-    causes, groups, keys, operations, overview, produce, queues, records, schemas, seek,
+    causes, groups, keys, mirrors, operations, overview, produce, queues, records, schemas, seek,
     topic_changes, topics,
 };
 use super::{api, assets, guard, request};
@@ -65,6 +65,7 @@ static ROUTES: &[Route] = routes! {
     GET "/events" => causes::show,
     GET "/operations" => operations::moves,
     GET "/operations/transactions" => operations::transactions,
+    GET "/operations/mirrors" => mirrors::list,
     GET "/operations/users" => operations::users,
     GET "/operations/acls" => operations::acls,
     GET "/operations/audit" => operations::audit,

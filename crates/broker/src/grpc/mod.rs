@@ -29,6 +29,7 @@ use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::key_service_server::KeyServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
 use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
+use tidelog_proto::v1::mirror_service_server::MirrorServiceServer;
 use tidelog_proto::v1::queue_backup_service_server::QueueBackupServiceServer;
 use tidelog_proto::v1::queue_service_server::QueueServiceServer;
 use tidelog_proto::v1::schema_service_server::SchemaServiceServer;
@@ -132,6 +133,7 @@ fn forwardable() -> Routes {
         .add_service(limited!(KeyServiceServer::new(Services)))
         .add_service(limited!(TransactionServiceServer::new(Services)))
         .add_service(limited!(AdminServiceServer::new(Services)))
+        .add_service(limited!(MirrorServiceServer::new(Services)))
 }
 
 fn builder() -> Server {

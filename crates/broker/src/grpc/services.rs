@@ -12,6 +12,7 @@ use tidelog_proto::v1::group_service_server::GroupService;
 use tidelog_proto::v1::key_service_server::KeyService;
 use tidelog_proto::v1::log_service_server::LogService;
 use tidelog_proto::v1::metadata_service_server::MetadataService;
+use tidelog_proto::v1::mirror_service_server::MirrorService;
 use tidelog_proto::v1::queue_backup_service_server::QueueBackupService;
 use tidelog_proto::v1::queue_service_server::QueueService;
 use tidelog_proto::v1::schema_service_server::SchemaService;
@@ -250,6 +251,19 @@ service! {
         list_subjects(ListSubjectsRequest) -> ListSubjectsResponse;
         delete_subject(DeleteSubjectRequest) -> DeleteSubjectResponse;
         configure_subject(ConfigureSubjectRequest) -> ConfigureSubjectResponse;
+    }
+}
+
+service! {
+    MirrorService {
+        create_mirror(CreateMirrorRequest) -> CreateMirrorResponse;
+        describe_mirrors(DescribeMirrorsRequest) -> DescribeMirrorsResponse;
+        change_mirror(ChangeMirrorRequest) -> ChangeMirrorResponse;
+        verify_mirror(VerifyMirrorRequest) -> VerifyMirrorResponse;
+        promote_mirror(PromoteMirrorRequest) -> PromoteMirrorResponse;
+        rejoin_mirror(RejoinMirrorRequest) -> RejoinMirrorResponse;
+        set_topic_mode(SetTopicModeRequest) -> SetTopicModeResponse;
+        export_to_mirror(ExportToMirrorRequest) -> ExportToMirrorResponse;
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod dump;
 pub(crate) mod group;
 pub(crate) mod key;
 pub(crate) mod man;
+pub(crate) mod mirror;
 pub(crate) mod partition;
 pub(crate) mod produce;
 pub(crate) mod queue;

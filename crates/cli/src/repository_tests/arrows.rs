@@ -16,7 +16,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("auth", &["types"]),
     ("schema", &["types"]),
     ("raft", &["log", "proto", "state", "types"]),
-    ("core", &["auth", "log", "proto", "raft", "schema", "state", "tls", "types"]),
+    ("core", &["auth", "kafka", "log", "proto", "raft", "schema", "state", "tls", "types"]),
     // Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
     ("broker", &["amqp", "auth", "core", "kafka", "proto", "types"]),
     ("client", &["proto", "tls", "types"]),

@@ -38,6 +38,7 @@ const LAYERS: &[&[&str]] = &[
     &["keys"],
     &["causes"],
     &["topics"],
+    &["mirror"],
     &["replicas"],
     &["controller"],
     &["operations"],

@@ -21,6 +21,7 @@ mod stderr;
 mod target;
 mod text;
 pub(crate) mod tls;
+mod waiting;
 
 pub use failure::{Exit, Failure, chain};
 pub use globals::BasicOptions;
@@ -40,3 +41,4 @@ pub(crate) use stderr::{ignored_variables, report, warn};
 pub(crate) use target::Target;
 pub(crate) use text::{ids, or_dash, plural, shell_word, thousands};
 pub(crate) use tls::TlsOptions;
+pub(crate) use waiting::Waiting;

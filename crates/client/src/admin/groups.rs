@@ -102,7 +102,7 @@ impl Admin {
                 };
                 let start = start?.offset;
                 let next = partition.committed.as_ref().map_or(start, |it| it.offset);
-                let records = end.records_end.0.saturating_sub(next.max(start).0);
+                let records = end.records_from(next.max(start));
                 let time = time.map(|time| if records == 0 { Duration::ZERO } else { time });
                 let deleted_records = start.0.saturating_sub(next.0);
                 Ok(GroupLag { high_watermark: end.offset, records, deleted_records, time })

@@ -61,6 +61,8 @@ pub struct Health {
     /// One line for each queue partition that has set records aside, or has recently dropped or
     /// misplaced some. They don't affect the status.
     pub queue_warnings: Vec<String>,
+    /// The problems of mirrors, such as a stopped partition or lost records.
+    pub mirror_warnings: Vec<String>,
     /// One line for each rack whose loss would stop a Raft group, and for brokers that lack a rack or
     /// a network that others have. They don't affect the status.
     pub placement_warnings: Vec<String>,
@@ -157,6 +159,7 @@ impl Health {
             leaderless_count: health.leaderless_count,
             awaited_brokers: health.awaited_brokers.into_iter().map(AwaitedBroker::from).collect(),
             queue_warnings: health.queue_warnings,
+            mirror_warnings: health.mirror_warnings,
             placement_warnings: health.placement_warnings,
             replacements: health.replacements.into_iter().map(BrokerReplacement::from).collect(),
             under_replicated: partitions(&health.under_replicated)?,

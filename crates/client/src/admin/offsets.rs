@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use tidelog_proto::v1;
 use tidelog_proto::v1::OffsetBound;
 use tidelog_proto::v1::log_service_client::LogServiceClient;
-use tidelog_types::{Offset, Timestamp, TopicPartition};
+use tidelog_types::{Gaps, Offset, Timestamp, TopicPartition};
 
 use super::decode::offset;
 use super::{Admin, PerItem};
@@ -41,6 +41,17 @@ pub struct ListedOffset {
     /// The same as `offset`, but before any transaction markers and aborted records at the end of the
     /// log. A consumer that has reached it has no lag.
     pub(super) records_end: Offset,
+    /// For [`OffsetAt::Latest`] in a partition that is or was a mirror, its widest ranges of offsets
+    /// without records.
+    pub gaps: Gaps,
+}
+
+impl ListedOffset {
+    /// For [`OffsetAt::Latest`]: the most records that a consumer at offset `next` has yet to read.
+    #[must_use]
+    pub fn records_from(&self, next: Offset) -> u64 {
+        self.gaps.records_in(next..self.records_end)
+    }
 }
 
 impl Admin {
@@ -86,6 +97,7 @@ impl Admin {
             Some(Listed::Found(found)) => Ok(ListedOffset {
                 offset: offset(address, found.offset)?,
                 records_end: offset(address, found.records_end.unwrap_or(found.offset))?,
+                gaps: found.to_gaps(),
                 timestamp: (found.time_ms >= 0).then_some(Timestamp(found.time_ms)),
             }),
             Some(Listed::Error(error)) => Err(BrokerError::new(address, error).into()),

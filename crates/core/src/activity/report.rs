@@ -16,7 +16,10 @@ pub(crate) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse
             topic: replica.topic.to_string(),
             partition: replica.group.partition.0,
             log_bytes: replica.log_bytes(),
-            offsets: progress.high_watermark.0.saturating_sub(progress.log_start.0),
+            offsets: partition
+                .write_state()
+                .gaps
+                .records_in(progress.log_start..progress.high_watermark),
             produced_bytes: replica.traffic.produced_bytes.value(),
             fetched_bytes: replica.traffic.fetched_bytes.value(),
         });

@@ -126,6 +126,7 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(queues::delete_orphans(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(crate::index::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(crate::activity::record(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(crate::mirror::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     let journal = core.config.journal.clone();
     tasks.spawn(never_fails(journal::enable(Arc::clone(&cluster), journal)));
     let (config, env) = (core.config().clone(), core.env.clone());

@@ -10,6 +10,7 @@ use tidelog_proto::v1;
 
 use crate::fetch::offsets;
 use crate::fetch::records;
+use crate::mirror::calls as mirrors;
 use crate::queues::calls::{backup, native as queues};
 use crate::schemas::native as schemas;
 use crate::security::audit::requests::run_audited;
@@ -207,6 +208,27 @@ calls! {
     wait_for_group(WaitForGroupRequest) -> WaitForGroupResponse = keys::wait_for_group, Keys;
     /// Returns the causal tree that contains an event.
     trace_event(TraceEventRequest) -> TraceEventResponse = causes::trace, Trace;
+}
+
+// The calls that change a mirror audit the change themselves.
+calls! {
+    run;
+    /// Starts to copy another cluster.
+    create_mirror(CreateMirrorRequest) -> CreateMirrorResponse = mirrors::create, Admin;
+    /// Returns the progress of mirrors.
+    describe_mirrors(DescribeMirrorsRequest) -> DescribeMirrorsResponse = mirrors::describe, Admin;
+    /// Pauses, resumes or deletes a mirror.
+    change_mirror(ChangeMirrorRequest) -> ChangeMirrorResponse = mirrors::change, Admin;
+    /// Compares a mirror's records with its source's.
+    verify_mirror(VerifyMirrorRequest) -> VerifyMirrorResponse = mirrors::verify, Admin;
+    /// Makes mirror topics writable.
+    promote_mirror(PromoteMirrorRequest) -> PromoteMirrorResponse = mirrors::promote, Admin;
+    /// Turns topics into mirrors of their promoted copies.
+    rejoin_mirror(RejoinMirrorRequest) -> RejoinMirrorResponse = mirrors::rejoin, Admin;
+    /// Makes topics read-only or writable.
+    set_topic_mode(SetTopicModeRequest) -> SetTopicModeResponse = mirrors::set_topic_mode, Admin;
+    /// Lists the queues and users for a mirror of this cluster.
+    export_to_mirror(ExportToMirrorRequest) -> ExportToMirrorResponse = mirrors::export, Admin;
 }
 
 // The registry audits its changes itself.

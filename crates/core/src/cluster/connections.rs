@@ -6,10 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use tidelog_auth::Credentials;
 use tidelog_raft::Connector;
 use tidelog_types::BrokerId;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{Instant, timeout};
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::limits;
@@ -43,6 +45,8 @@ const _: () = assert!(
 #[derive(Debug)]
 pub(crate) struct Peers {
     connector: Arc<dyn Connector>,
+    /// The headers of every call.
+    pub(super) headers: MetadataMap,
     links: Mutex<BTreeMap<(String, Option<BrokerId>), Links>>,
 }
 
@@ -57,7 +61,15 @@ struct Links {
 
 impl Peers {
     pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
-        Self { connector, links: Mutex::default() }
+        Self { connector, headers: MetadataMap::new(), links: Mutex::default() }
+    }
+
+    /// Adds credentials to every call, for the client listeners of another cluster.
+    pub(crate) fn log_in(&mut self, user: &str, secret: &str) {
+        let mut value: AsciiMetadataValue =
+            Credentials::basic_header(user, secret).parse().expect("base64 is valid in a header");
+        value.set_sensitive(true);
+        self.headers.insert("authorization", value);
     }
 
     /// A connection to `address`. Long polls use separate connections, in round-robin order.

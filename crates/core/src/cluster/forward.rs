@@ -83,6 +83,14 @@ rpcs! {
     RequestReplacementRequest -> RequestReplacementResponse, "ReplacementPeerService/RequestReplacement";
     ApproveReplacementRequest -> ApproveReplacementResponse, "ReplacementPeerService/ApproveReplacement";
     AwaitMetadataRequest -> AwaitMetadataResponse, "PropagationService/AwaitMetadata";
+    ReportMirrorRequest -> ReportMirrorResponse, "MirrorPeerService/ReportMirror";
+    CopyOffsetsRequest -> CopyOffsetsResponse, "MirrorPeerService/CopyOffsets";
+    PromoteMirrorRequest -> PromoteMirrorResponse, "MirrorService/PromoteMirror", |_| true;
+    VerifyMirrorRequest -> VerifyMirrorResponse, "MirrorService/VerifyMirror";
+    DescribeMirrorsRequest -> DescribeMirrorsResponse, "MirrorService/DescribeMirrors";
+    SetTopicModeRequest -> SetTopicModeResponse, "MirrorService/SetTopicMode";
+    ExportToMirrorRequest -> ExportToMirrorResponse, "MirrorService/ExportToMirror";
+    ExportQueueRequest -> ExportQueueResponse, "QueueBackupService/ExportQueue";
 }
 
 /// Why a forwarded request has no response.
@@ -137,7 +145,12 @@ impl Peers {
     ) -> Result<R::Response, ForwardError> {
         let channel = self.channel(address, broker, request.is_long_poll());
         let channel = channel.map_err(|err| ForwardError::NotSent(err.to_string()))?;
-        let response = exchange(channel, R::PATH, request.encode_to_vec().into(), timeout).await?;
+        let request = Request::from_parts(
+            self.headers.clone(),
+            Default::default(),
+            request.encode_to_vec().into(),
+        );
+        let response = exchange(channel, R::PATH, request, timeout).await?;
         R::Response::decode(response).map_err(|err| ForwardError::Lost(err.to_string()))
     }
 }
@@ -147,7 +160,7 @@ impl Peers {
 async fn exchange(
     channel: Channel,
     path: &'static str,
-    request: Bytes,
+    request: Request<Bytes>,
     timeout: Duration,
 ) -> Result<Bytes, ForwardError> {
     let mut grpc = tonic::client::Grpc::new(channel)
@@ -155,7 +168,7 @@ async fn exchange(
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let call = async {
         grpc.ready().await.map_err(|err| Status::unavailable(err.to_string()))?;
-        grpc.unary(Request::new(request), PathAndQuery::from_static(path), Encoded).await
+        grpc.unary(request, PathAndQuery::from_static(path), Encoded).await
     };
     let timed_out = |_| ForwardError::Lost("timed out waiting for the response".to_owned());
     let response = tokio::time::timeout(timeout, call).await.map_err(timed_out)?;

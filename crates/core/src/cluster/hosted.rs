@@ -57,6 +57,8 @@ pub(crate) struct BatchRules {
     pub(crate) is_for_queues: bool,
     /// The keys that the partition accepts, if the topic has `key.hash`.
     pub(crate) placement: Option<KeyPlacement>,
+    /// The revision of the topic's write mode in the metadata, or 0 if none was ever set.
+    pub(crate) mode_revision: u64,
 }
 
 /// Whether a replica participates in its Raft group.

@@ -383,6 +383,10 @@ keys! {
     "Whether the controller [replaces a broker](runbook.md#a-disk-is-wiped-or-not-mounted) that returns with an empty data directory at the same address, without an operator's approval. It does so only while every Raft group of that broker has a quorum without it. Leave it off if a disk can fail to mount. Use the same value on all brokers."
     "raft.bootstrap_wait": Option<Span> = replacement.bootstrap_wait in "0ms" to "10m";
     "How long an empty initial broker waits for a call from a survivor of an earlier cluster before it forms a new one. The default is 4 s, or 400 ms if its internal address is a loopback address."
+    "mirror.sources_dir": Option<PathBuf> = mirror.sources_dir;
+    "The folder that holds a file `NAME.toml` for each [mirror's source](mirrors.md#sources). Every broker needs the same files, and reads them again every 10 s."
+    "mirror.rate_max": ByteSize = mirror.rate_max in "0B" to "10GiB";
+    "The most bytes per second that this broker fetches from the sources of all mirrors. `0B` means no limit. If this is below the sources' produce rate, the mirrors never catch up."
     "groups.coordinators": u32 = groups.coordinators in "1" to "1000";
     "The number of group coordinators: the Raft groups that consumer groups are spread across. It is fixed when the first consumer group is created. With too few, busy groups share a leader. With too many, idle coordinators cost CPU."
     "kafka.auto_create_topics": bool = kafka.auto_create_topics;

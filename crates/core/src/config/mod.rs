@@ -34,9 +34,11 @@ pub use load::ConfigError;
 pub use networks::NetworkListener;
 pub use proxies::Proxies;
 pub use reference::reference;
+pub(crate) use security::is_loopback;
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
 pub use settings::{
-    JournalConfig, KafkaConfig, ReplacementConfig, RespreadConfig, Settings, TransactionsConfig,
+    JournalConfig, KafkaConfig, MirrorConfig, ReplacementConfig, RespreadConfig, Settings,
+    TransactionsConfig,
 };
 pub use text::{TextReader, expand_home, read_text, read_text_from};
 pub use tidelog_auth::token::TokenHash;

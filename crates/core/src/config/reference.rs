@@ -110,6 +110,7 @@ mod tests {
         config.replacement.is_automatic = true;
         config.replacement.bootstrap_wait = Some(crate::config::Span::ms(1_000));
         config.journal.partitions_min = 1;
+        config.mirror.sources_dir = Some("f".into());
         config.transactions.timeout_max = crate::config::Span::ms(1_000);
         let mut fields = Vec::new();
         flatten("", &config.print().parse().unwrap(), &mut fields);

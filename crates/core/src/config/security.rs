@@ -205,7 +205,7 @@ fn may_be_exposed(id: &ListenerId) -> bool {
     id.network.is_none() && matches!(id.endpoint, Endpoint::Client | Endpoint::Internal)
 }
 
-pub(super) fn is_loopback(address: &HostPort) -> bool {
+pub(crate) fn is_loopback(address: &HostPort) -> bool {
     address.host == "localhost" || address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 

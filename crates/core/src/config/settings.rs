@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -10,8 +10,8 @@ use serde::Serialize;
 use super::proxies::ProxyConfig;
 use super::security::is_loopback;
 use super::{
-    Config, ConfigError, HostPort, ListenerConfig, ListenerTls, NetworkListener, OptionalListener,
-    SecurityConfig, Span, TlsConfig, check, load,
+    ByteSize, Config, ConfigError, HostPort, ListenerConfig, ListenerTls, NetworkListener,
+    OptionalListener, SecurityConfig, Span, TlsConfig, check, load,
 };
 use crate::endpoint::{Endpoint, ListenerId};
 
@@ -52,7 +52,25 @@ pub struct Settings {
     pub respread: RespreadConfig,
     /// `replicas.auto_replace` and `raft.bootstrap_wait`.
     pub replacement: ReplacementConfig,
+    /// The keys in `mirror`.
+    pub mirror: MirrorConfig,
     pub(super) proxies: ProxyConfig,
+}
+
+/// Where mirrors find their sources, and how fast they copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct MirrorConfig {
+    /// The folder with one file per source.
+    pub sources_dir: Option<PathBuf>,
+    /// The most bytes per second that this broker fetches from all sources. Zero means no limit.
+    pub rate_max: ByteSize,
+}
+
+impl Default for MirrorConfig {
+    fn default() -> Self {
+        Self { sources_dir: None, rate_max: ByteSize(0) }
+    }
 }
 
 /// When the controller spreads replicas over the racks again.
@@ -223,6 +241,9 @@ impl Settings {
         }
         if let Some(wait) = &self.replacement.bootstrap_wait {
             insert(&mut text, "raft", "bootstrap_wait", wait);
+        }
+        if self.mirror != MirrorConfig::default() {
+            text += &section("mirror", &self.mirror);
         }
         if self.journal != JournalConfig::default() {
             text += &section("journal", &self.journal);

@@ -8,7 +8,7 @@ use tidelog_proto::v1::list_offsets_result::Result as Listed;
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     Error, ListOffsetsItem, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsResult,
-    ListedOffset, OffsetBound, OffsetSpec,
+    ListedOffset, OffsetBound, OffsetRange, OffsetSpec,
 };
 use tidelog_raft::{Partition, Watermarks};
 use tidelog_types::transaction::Isolation;
@@ -174,6 +174,7 @@ async fn look_up(
 ) -> Result<ListedOffset, Error> {
     let leader_epoch = partition.leadership().borrow().term.to_leader_epoch();
     let (end, mut records_end) = (visible_end(partition, &view, isolation), None);
+    let mut gaps = Vec::new();
     let missing =
         "`spec` (the position to look up) is missing: set an offset, a time, earliest or latest";
     let spec = item.spec.as_ref().and_then(|spec| spec.spec.as_ref());
@@ -193,9 +194,10 @@ async fn look_up(
             let last = partition.transactions().records_end(end).max(view.progress.log_start);
             records_end =
                 (last < end && isolation == Isolation::ReadCommitted).then_some(last.to_wire());
+            gaps.extend(partition.write_state().gaps.iter().map(OffsetRange::from));
             (end, -1)
         }
         bound => (resolve(partition, view, bound, isolation).await?, -1),
     };
-    Ok(ListedOffset { offset: offset.to_wire(), time_ms, leader_epoch, records_end })
+    Ok(ListedOffset { offset: offset.to_wire(), time_ms, leader_epoch, records_end, gaps })
 }

@@ -4,6 +4,7 @@
 
 mod commit;
 pub(crate) mod coordinator;
+mod copied_offsets;
 mod describe;
 mod heartbeat;
 pub mod kafka;

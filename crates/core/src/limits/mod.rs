@@ -173,6 +173,21 @@ pub const PROXY_HEADER_BYTES_MAX: usize = 4 << 10;
 /// The most topics in one request that changes topics.
 pub const ADMIN_TOPICS_MAX: usize = 100;
 
+/// The largest response of a mirror's source. It has room for the largest batch.
+pub const MIRROR_RESPONSE_BYTES_MAX: usize = 32 << 20;
+
+/// The most array elements in such a response. A partition takes about seven in the metadata.
+pub const MIRROR_RESPONSE_ELEMENTS_MAX: usize = 1 << 20;
+
+/// The memory for the large responses of all sources. Their copied batches take as much again.
+pub const MIRROR_BYTES_MAX: usize = 64 << 20;
+
+/// The most brokers in a source.
+pub const MIRROR_SOURCE_BROKERS_MAX: usize = 500;
+
+/// The widest offset gap of a failover.
+pub const MIRROR_GAP_MAX: u64 = 1_000_000_000_000;
+
 /// The longest rack name.
 pub const RACK_BYTES_MAX: usize = tidelog_state::metadata::RACK_BYTES_MAX;
 

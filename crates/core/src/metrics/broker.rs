@@ -23,6 +23,7 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     page.one(&m::FETCH_BATCHES, c.fetch_batches.value());
     page.one(&m::FETCH_RECORDS, c.fetch_records.value());
     page.one(&m::FETCH_BYTES, c.fetch_bytes.value());
+    page.one(&m::FOLLOWER_FETCH_BYTES, c.follower_fetch_bytes.value());
     page.histogram(&m::FETCH_READ_SECONDS, &c.fetch_read_times);
     page.many(&m::FETCH_ERRORS, errors(&c.fetch_errors));
     page.one(&m::FETCH_STREAMS, c.fetch_streams.value());

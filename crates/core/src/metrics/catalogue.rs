@@ -57,10 +57,21 @@ families! {
         FETCH_BATCHES: Counter "tidelog_fetch_batches_total" [], "Batches sent to consumers.";
         FETCH_RECORDS: Counter "tidelog_fetch_records_total" [], "Records sent to consumers. For compacted topics, it also counts the records that compaction has removed from the batches sent.";
         FETCH_BYTES: Counter "tidelog_fetch_bytes_total" [], "Bytes of batches sent to consumers.";
+        FOLLOWER_FETCH_BYTES: Counter "tidelog_follower_fetch_bytes_total" [], "The part of those bytes that this broker served as a follower, to consumers in its rack.";
         FETCH_READ_SECONDS: Histogram "tidelog_fetch_read_seconds" [], "Latency of reads from a partition for consumers, queues and the record index, from memory or disk.";
         FETCH_ERRORS: Counter "tidelog_fetch_errors_total" ["code"], "Fetches that failed, by error code.";
         FETCH_STREAMS: Gauge "tidelog_fetch_streams" [], "Open fetch streams.";
         FETCHED_BYTES: Gauge "tidelog_fetched_bytes" [], "Bytes read for consumers but not sent yet. Limited by limits.fetch_bytes.";
+    }
+    "Mirrors" {
+        MIRROR_LAG_RECORDS: Gauge "tidelog_mirror_lag_records" ["mirror", "topic"], "Offsets that the source had at the last contact and that are not copied, in the partitions that this broker leads.";
+        MIRROR_LAG_SECONDS: Gauge "tidelog_mirror_lag_seconds" ["mirror", "topic"], "The longest time since the copy of one of those partitions was complete. It also grows while the source is unreachable, or the mirror is paused.";
+        MIRROR_WAITING: Gauge "tidelog_mirror_waiting_partitions" ["mirror", "topic"], "Those partitions that retry after a problem.";
+        MIRROR_STOPPED: Gauge "tidelog_mirror_stopped_partitions" ["mirror", "topic"], "Those partitions that have stopped and need an operator.";
+        MIRROR_LOST: Gauge "tidelog_mirror_lost_offsets" ["mirror", "topic"], "The size of the last range, in each of those partitions, that the source deleted before it was copied.";
+        MIRROR_PROBLEMS: Gauge "tidelog_mirror_problems" ["mirror"], "Problems in copying topics, offsets, schemas, users or queues. The controller reports this.";
+        MIRROR_OFFSETS_AGE: Gauge "tidelog_mirror_offsets_age_seconds" ["mirror"], "Time since the controller last copied all committed offsets.";
+        MIRROR_FETCHED_BYTES: Counter "tidelog_mirror_fetched_bytes_total" [], "Bytes of batches that this broker has fetched from sources.";
     }
     "Queues" {
         QUEUE_READY: Gauge "tidelog_queue_ready_records" ["queue_namespace", "queue", "partition"], "Records that wait for a worker. It is an upper bound, which counts offsets for the records that the queue has not read. The partition's leader reports this and the other metrics with these labels.";

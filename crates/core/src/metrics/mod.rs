@@ -3,7 +3,7 @@
 //! - `catalogue`: every metric, with its kind, labels and help; `docs/metrics.md` is generated from
 //!   it.
 //! - `page`: the text format.
-//! - `broker`, `partitions`, `groups`, `transactions`, `queues`, `tls`, `security`, `process`: collect the values.
+//! - `broker`, `partitions`, `groups`, `transactions`, `queues`, `mirrors`, `tls`, `security`, `process`: collect the values.
 //!
 //! Apart from those in `counters`, values are collected only when the page is scraped.
 
@@ -11,6 +11,7 @@ mod broker;
 mod catalogue;
 mod groups;
 pub(crate) mod kafka;
+mod mirrors;
 mod page;
 mod partitions;
 mod process;
@@ -39,6 +40,7 @@ pub(crate) async fn page(core: &Core) -> String {
         groups::show(&mut page, core, &cluster);
         transactions::show(&mut page, core, &cluster);
         queues::show(&mut page, core);
+        mirrors::show(&mut page, core, &cluster);
     }
     process::show(&mut page);
     page.text()

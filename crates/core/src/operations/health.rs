@@ -111,6 +111,7 @@ struct Problems {
     /// The brokers that some of those Raft groups wait for.
     awaited: Vec<AwaitedBroker>,
     queue_warnings: Vec<String>,
+    mirror_warnings: Vec<String>,
 }
 
 impl Problems {
@@ -122,7 +123,12 @@ impl Problems {
         let leader = |group| leader(group).map(|node| node.broker);
         self.offline.retain(|group| !availability.is_writable(*group, leader(*group)));
         let queue_warnings = availability.queue_warnings.clone();
-        Self { awaited: availability.awaited_brokers(), queue_warnings, ..self }
+        Self {
+            awaited: availability.awaited_brokers(),
+            queue_warnings,
+            mirror_warnings: availability.mirror_warnings.clone(),
+            ..self
+        }
     }
 }
 
@@ -201,6 +207,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         one_way_links: one_way,
         awaited_brokers: problems.awaited,
         queue_warnings: problems.queue_warnings,
+        mirror_warnings: problems.mirror_warnings,
         placement_warnings: super::placement::warnings(cluster),
         ..ClusterHealthResponse::default()
     }

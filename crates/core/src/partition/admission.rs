@@ -41,6 +41,7 @@ pub(crate) struct Reserved {
     batch: Bytes,
     codec: Codec,
     pub(super) rules: Rules,
+    pub(super) writer: Writer,
 }
 
 /// The source of a batch.
@@ -51,6 +52,9 @@ pub(crate) enum Writer {
     /// Conditional appends, which alone may write to a topic with versions. They may name the offset
     /// at which the batch must start.
     Conditional(Option<Offset>),
+    /// A mirror, under this revision of the write mode. The source has applied its own topic rules, and
+    /// the mirror has validated the batch.
+    Mirror(u64),
 }
 
 impl Reserved {
@@ -65,9 +69,14 @@ impl Reserved {
         deadline: Instant,
     ) -> Result<Self, Error> {
         let Serving { replica, term } = serving(&cluster, group, Need::Leader)?;
-        let topic_rules = replica.batch_rules();
+        let mut topic_rules = replica.batch_rules();
+        check_mode(&replica, topic_rules.mode_revision)?;
         let (base_offset, is_broker, is_transactional) = match writer {
             Writer::Conditional(base_offset) => (base_offset, true, false),
+            Writer::Mirror(_) => {
+                topic_rules.batch_bytes_max = limits::BATCH_BYTES_MAX;
+                (None, false, false)
+            }
             Writer::Producer { .. } if topic_rules.is_versioned => return Err(versioned(&replica)),
             Writer::Producer { is_broker, is_transactional } => (None, is_broker, is_transactional),
         };
@@ -115,6 +124,7 @@ impl Reserved {
             batch,
             codec,
             rules,
+            writer,
         })
     }
 
@@ -183,6 +193,18 @@ impl Reserved {
         });
         validated.await.map_err(task_failed)
     }
+}
+
+/// Holds back writes until the partition's log has the write mode of the metadata, which the
+/// sequencer then enforces. A new mirror partition would otherwise be writable for a moment.
+fn check_mode(replica: &Replica, revision: u64) -> Result<(), Error> {
+    if revision == 0
+        || replica.partition().is_some_and(|partition| partition.write_state().revision >= revision)
+    {
+        return Ok(());
+    }
+    let message = format!("the write mode of topic {} is changing: retry later", replica.topic);
+    Err(Error::new(ErrorCode::LeaderNotAvailable, message).with_retry_after(limits::RETRY_AFTER))
 }
 
 fn versioned(replica: &Replica) -> Error {

@@ -41,6 +41,7 @@ pub(crate) struct QueuedBatch {
     term: Term,
     pending: PendingAppend,
     info: Info,
+    records: u32,
     timestamp_type: TimestampType,
     queued_at: Instant,
     deadline: Instant,
@@ -57,18 +58,25 @@ impl QueuedBatch {
         batch: Batch,
         number: Option<TransactionNumber>,
     ) -> Result<Self, Error> {
-        let Reserved { cluster, replica, term, memory, deadline, base_offset, rules, .. } =
-            reserved;
+        let Reserved {
+            cluster, replica, term, memory, deadline, base_offset, rules, writer, ..
+        } = reserved;
         assert!(rules.is_transactional || number.is_none(), "only a transaction has a number");
         let partition = replica.partition().ok_or_else(|| cluster.not_leader(replica.group))?;
         let timestamp_type = batch.view().timestamp_type();
-        let (info, batch) = (batch.info(), batch.into_bytes());
-        let ack_at = apply_rate_limit(&replica, batch.len());
+        let info = batch.info();
+        let records = batch.view().records_held();
+        let ack_at = apply_rate_limit(&replica, info.bytes as usize);
         let ack_at = ack_at.inspect_err(|_| core.counters.produce_throttled.add(1))?;
-        let pending = match (rules.is_transactional, base_offset) {
-            (true, _) => partition.enqueue_transactional(batch, info, number, memory),
-            (false, Some(base_offset)) => partition.enqueue_at(base_offset, batch, info, memory),
-            (false, None) => partition.enqueue(batch, info, memory),
+        let pending = match (writer, base_offset) {
+            (Writer::Mirror(revision), _) => partition.enqueue_mirrored(revision, batch, memory),
+            _ if rules.is_transactional => {
+                partition.enqueue_transactional(batch.into_bytes(), info, number, memory)
+            }
+            (_, Some(base_offset)) => {
+                partition.enqueue_at(base_offset, batch.into_bytes(), info, memory)
+            }
+            (_, None) => partition.enqueue(batch.into_bytes(), info, memory),
         };
         let pending = pending.map_err(|err| propose_error(core, &cluster, replica.group, &err))?;
         let queued_at = Instant::now();
@@ -78,6 +86,7 @@ impl QueuedBatch {
             term,
             pending,
             info,
+            records,
             timestamp_type,
             queued_at,
             deadline,
@@ -93,6 +102,7 @@ impl QueuedBatch {
             term,
             pending,
             info,
+            records,
             timestamp_type,
             queued_at,
             deadline,
@@ -123,7 +133,7 @@ impl QueuedBatch {
             outcome.map_err(|err| append_error(core, &cluster, &replica, &info, &err))?;
         let counters = &core.counters;
         counters.produce_batches.add(1);
-        counters.produce_records.add(info.count.into());
+        counters.produce_records.add(records.into());
         counters.produce_bytes.add(info.bytes.into());
         replica.traffic.produced_bytes.add(info.bytes.into());
         let partition = replica.partition();

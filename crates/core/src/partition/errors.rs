@@ -83,6 +83,22 @@ pub(crate) fn propose_error(
         ProposeError::Rejected(ErrorCode::ResourceExhausted) => {
             exhausted(&format!("{} already tracks the maximum number of active producers", name()))
         }
+        ProposeError::Rejected(code @ ErrorCode::PolicyViolation) => {
+            let machine = cluster.machine();
+            let topic = topic_name(&machine, group);
+            let read_only = || {
+                format!(
+                    "topic {topic} is read-only: write to its successor, or run `tidelog topic mode {topic} --writable`"
+                )
+            };
+            Error::new(
+                *code,
+                machine
+                    .refuse_mirror(group.topic)
+                    .err()
+                    .map_or_else(read_only, |refusal| refusal.message),
+            )
+        }
         ProposeError::Rejected(code) => Error::new(*code, format!("{} rejected the batch", name())),
         ProposeError::Retry => {
             Error::new(ErrorCode::LeaderNotAvailable, err.to_string()).with_retry_after(LEADER_BUSY)

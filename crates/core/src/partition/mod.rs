@@ -10,6 +10,7 @@
 //! | `placement` | maps a key to its partition |
 //! | `encode` | builds the batches that the broker writes for its clients |
 //! | `admission`, `append` | reserve memory for a batch, validate it, and propose it on the leader |
+//! | `mirrored` | appends a mirror's batches that way, at their own offsets |
 //! | `write` | takes a batch to the leader from any broker |
 //! | `errors` | converts the errors of Raft into those of the protocol |
 //! | `rejection` | names the invalid records of a batch |
@@ -31,6 +32,7 @@ mod encode;
 mod errors;
 pub(crate) mod headers;
 mod locality;
+mod mirrored;
 mod placement;
 mod position;
 mod read;
@@ -45,6 +47,7 @@ pub(crate) use self::decode::{decode, record_bytes, record_to_proto};
 pub(crate) use self::encode::{Sequence, encode, encode_for_queue, unsealed};
 pub(crate) use self::errors::{invalid_batch, propose_error, read_error};
 pub(crate) use self::locality::{read_replica, serves_as_follower};
+pub(crate) use self::mirrored::append_mirrored;
 pub(crate) use self::placement::{key_placement, partition_of};
 pub(crate) use self::position::{
     append_time_at, complete_from, epoch_end, find_readable_time, find_time, resolve, visible_end,

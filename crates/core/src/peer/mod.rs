@@ -1,5 +1,5 @@
 //! The services that only brokers call: `RaftService`, `controller`, `propagation`, `transactions`,
-//! `queues`, `activity`, `health` and `replacement`.
+//! `queues`, `activity`, `health`, `mirrors` and `replacement`.
 //!
 //! A broker sends its requests through `cluster::forward`. A forwarded client request arrives at the
 //! ordinary public service on the internal listener.
@@ -8,6 +8,7 @@ mod activity;
 mod admission;
 mod controller;
 mod health;
+mod mirrors;
 mod propagation;
 mod queues;
 mod replacement;
@@ -19,6 +20,7 @@ use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::activity_peer_service_server::ActivityPeerServiceServer;
 use tidelog_proto::v1::controller_service_server::ControllerServiceServer;
 use tidelog_proto::v1::health_peer_service_server::HealthPeerServiceServer;
+use tidelog_proto::v1::mirror_peer_service_server::MirrorPeerServiceServer;
 use tidelog_proto::v1::propagation_service_server::PropagationServiceServer;
 use tidelog_proto::v1::queue_peer_service_server::QueuePeerServiceServer;
 use tidelog_proto::v1::raft_service_server::{RaftServiceServer, SERVICE_NAME};
@@ -73,7 +75,10 @@ impl Core {
         let queues = QueuePeerServiceServer::new(queues::QueuePeer(Arc::clone(self)))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let mirrors = MirrorPeerServiceServer::new(mirrors::MirrorPeer(Arc::clone(self)))
+            .max_decoding_message_size(MESSAGE_BYTES_MAX);
         Routes::from(router)
+            .add_service(mirrors)
             .add_service(queues)
             .add_service(ActivityPeerServiceServer::new(activity::ActivityPeer(Arc::clone(self))))
             .add_service(HealthPeerServiceServer::new(health::HealthPeer(Arc::clone(self))))

@@ -19,7 +19,7 @@ use tracing::debug;
 
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
-use crate::{Core, queues};
+use crate::{Core, mirror, queues};
 
 /// How long another broker may take to report. It is short because health checks must also work
 /// when brokers hang.
@@ -37,6 +37,7 @@ pub(crate) struct Availability {
     waits: BTreeMap<RaftGroupId, TornTailWait>,
     /// The problems of queues, which their leaders report in the same call.
     pub(crate) queue_warnings: Vec<String>,
+    pub(crate) mirror_warnings: Vec<String>,
 }
 
 impl Availability {
@@ -68,6 +69,8 @@ impl Availability {
         self.writable.extend(report.writable_groups.iter().filter_map(decode));
         self.queue_warnings.extend(report.queue_warnings);
         self.queue_warnings.truncate(queues::health::WARNINGS_MAX);
+        self.mirror_warnings.extend(report.mirror_warnings);
+        self.mirror_warnings.truncate(mirror::health::WARNINGS_MAX);
         let waits = report.waits.into_iter();
         self.waits.extend(waits.filter_map(|wait| Some((decode(&wait.group)?, wait))));
     }
@@ -97,7 +100,9 @@ impl Availability {
 /// Reports on this broker's replicas.
 pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailabilityResponse {
     let queue_warnings = queues::health::warnings(core);
-    let mut report = ReportAvailabilityResponse { queue_warnings, ..Default::default() };
+    let mirror_warnings = mirror::health::warnings(core, cluster);
+    let mut report =
+        ReportAvailabilityResponse { queue_warnings, mirror_warnings, ..Default::default() };
     if cluster.metadata.is_writable() {
         report.writable_groups.push(encode(RaftGroupId::METADATA));
     }
@@ -159,7 +164,7 @@ mod tests {
         let writable_groups = vec![encode(group(writable))];
         availability.add(
             BrokerId(1),
-            ReportAvailabilityResponse { queue_warnings: Vec::new(), writable_groups, waits },
+            ReportAvailabilityResponse { writable_groups, waits, ..Default::default() },
         );
         availability
     }

@@ -19,6 +19,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use tidelog_raft::{Bootstrap, Configs, Error as RaftError, PartitionConfig, with_sources};
 use tidelog_state::metadata::{Command, Machine, Partition, TopicState};
+use tidelog_state::partition::WriteMode;
 use tidelog_state::queue::Tables;
 use tidelog_types::{LogIndex, NodeId, PartitionId, RaftGroupId, TopicId, TopicName, canary};
 use tokio::time::{Instant, sleep};
@@ -130,12 +131,21 @@ fn needs_fresh_metadata(cluster: &Cluster, machine: &Machine) -> bool {
 /// Builds a partition's config from its topic's config and its reassignment state.
 fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionConfig> {
     let (partition, config) = (machine.partition(group)?, machine.topic_config(group.topic)?);
+    // A read-only topic keeps all its records, so that a copy of it can resume.
+    let is_frozen =
+        machine.mirrors().mode(group.topic).is_some_and(|mode| mode.mode == WriteMode::ReadOnly);
+    // A mirror follows its source's log start instead.
+    let retains = !is_frozen
+        && machine
+            .mirrors()
+            .copying(group.topic)
+            .is_none_or(|(_, mirror)| mirror.settings.has_own_retention);
     Some(PartitionConfig {
         segment_bytes: config.segment_bytes,
-        retention: config.retention,
-        retention_bytes: config.retention_bytes,
+        retention: config.retention.filter(|_| retains),
+        retention_bytes: config.retention_bytes.filter(|_| retains),
         segment_age: config.segment_age,
-        compaction: config.compaction,
+        compaction: config.compaction.filter(|_| !is_frozen),
         durability: config.durability,
         is_settled: is_settled(machine, partition),
     })
@@ -197,6 +207,7 @@ fn wanted(cluster: &Cluster, machine: &Machine) -> Vec<Wanted> {
                 timestamp_after_max_ms: timestamps.after_max_ms,
                 is_versioned: topic.configs.is_versioned(),
                 content: topic.configs.content_rules(),
+                mode_revision: machine.mirrors().mode(topic.id).map_or(0, |mode| mode.revision),
                 is_for_queues: topic.configs.queue_protection() == Some(true),
                 placement: key_placement(topic, group.partition)
                     .filter(|_| topic.configs.key_hash().is_some()),

@@ -136,6 +136,57 @@ impl Registry<'_> {
         })
     }
 
+    /// For a mirror: adds a version with its id and number in any mode, unless it is there.
+    pub(crate) async fn copy(
+        &self,
+        subject: &str,
+        schema: &v1::Schema,
+        id: SchemaId,
+        number: u32,
+    ) -> Result<(), RegistryError> {
+        self.authorize(Operation::Write, subject)?;
+        let audit = Change::new("RegisterSchema", "Subject", subject, "");
+        self.change(audit, |tables| Box::pin(self.plan_copy(tables, subject, schema, id, number)))
+            .await
+    }
+
+    async fn plan_copy(
+        &self,
+        tables: Arc<SchemaTables>,
+        subject: &str,
+        schema: &v1::Schema,
+        id: SchemaId,
+        number: u32,
+    ) -> Result<Outcome<()>, RegistryError> {
+        let existing = version(&tables, subject, Some(number), Deleted::Included).ok();
+        // A deleted version may refer to deleted ones, and then no longer parses.
+        if existing.as_ref().is_some_and(|existing| {
+            existing.id == id && existing.is_deleted && !schema.references.is_empty()
+        }) {
+            return Ok(Outcome::Done(()));
+        }
+        let schema = self.parse(&tables, schema).await?.stored;
+        let conflict = match existing {
+            _ if tables.schema(id).is_some_and(|stored| stored.guid != schema.guid) => {
+                format!("its id {id} names another schema here")
+            }
+            Some(existing) if existing.id == id => return Ok(Outcome::Done(())),
+            Some(existing) => format!("it has the id {} here, and {id} at the source", existing.id),
+            None => {
+                let revision = tables.revision(subject);
+                return Ok(Outcome::Propose(SchemaChange::Register {
+                    subject: subject.to_owned(),
+                    revision,
+                    schema,
+                    id: Some(id),
+                    version: Some(number),
+                }));
+            }
+        };
+        Err(Problem::NotPermitted
+            .because(format!("{conflict}: delete this cluster's schema permanently")))
+    }
+
     async fn plan_registration(
         &self,
         tables: Arc<SchemaTables>,

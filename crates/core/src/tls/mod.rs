@@ -12,6 +12,7 @@ pub(crate) mod warnings;
 
 use std::sync::Arc;
 
+use tidelog_raft::Connector;
 use tidelog_tls::{Certificate, RELOAD_INTERVAL};
 use tokio::time::sleep;
 use tracing::warn;
@@ -39,6 +40,8 @@ impl PeerCertificate {
 pub struct Tls {
     listeners: Vec<Arc<TlsListener>>,
     pub(crate) revocations: Arc<Revocations>,
+    /// The environment's own connector, if it was replaced by one for TLS between brokers.
+    plain: Option<Arc<dyn Connector>>,
 }
 
 impl Tls {
@@ -49,7 +52,7 @@ impl Tls {
     /// If a certificate or key is unusable.
     pub fn start(settings: &mut Settings, env: &mut Environment) -> Result<Self, StartError> {
         // Nothing else runs yet, so it doesn't matter that this blocks.
-        let tls = Self::read(settings)?;
+        let mut tls = Self::read(settings)?;
         for listener in &tls.listeners {
             if let Some(host) = listener.unnamed_host(settings) {
                 let listener = listener.label();
@@ -62,9 +65,15 @@ impl Tls {
         settings.broker_id = Some(brokers.name().id().0);
         if settings.tls.internal.mode != TlsMode::Accept {
             let (plain, revocations) = (env.node.connector.clone(), tls.revocations.clone());
+            tls.plain = Some(Arc::clone(&plain));
             env.node.connector = Arc::new(TlsConnector::new(plain, brokers, revocations));
         }
         Ok(tls)
+    }
+
+    /// The connector for hosts outside the cluster.
+    pub(crate) fn plain_connector(&self, env: &Environment) -> Arc<dyn Connector> {
+        Arc::clone(self.plain.as_ref().unwrap_or(&env.node.connector))
     }
 
     fn read(settings: &Settings) -> Result<Self, StartError> {

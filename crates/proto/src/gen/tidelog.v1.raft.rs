@@ -853,6 +853,9 @@ pub struct ReportAvailabilityResponse {
     /// As in ClusterHealthResponse, for the partitions that this broker leads.
     #[prost(string, repeated, tag = "3")]
     pub queue_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same for mirrors.
+    #[prost(string, repeated, tag = "4")]
+    pub mirror_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// TornTailWait is a replica that discarded an incomplete write, and waits for other voters to tell
 /// whether that write was committed.
@@ -993,6 +996,56 @@ pub struct ApproveReplacementResponse {
     /// The broker's new incarnation.
     #[prost(uint32, tag = "1")]
     pub incarnation: u32,
+}
+/// ReportMirrorRequest selects topics.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportMirrorRequest {
+    /// The mirror whose problems the controller adds. May be empty.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The topics.
+    #[prost(string, repeated, tag = "2")]
+    pub topic_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// ReportMirrorResponse is one broker's part of a mirror's status.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportMirrorResponse {
+    /// An encoded Mirror, with one entry for each requested topic.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub mirror: ::prost::bytes::Bytes,
+}
+/// CopyOffsetsRequest has the offsets of one consumer group.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyOffsetsRequest {
+    /// Id of the group.
+    #[prost(string, tag = "1")]
+    pub group_id: ::prost::alloc::string::String,
+    /// The offsets. Those of topics that are not mirrors are ignored.
+    #[prost(message, repeated, tag = "2")]
+    pub offsets: ::prost::alloc::vec::Vec<CopiedOffset>,
+}
+/// CopiedOffset is a committed offset of a mirror's source.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedOffset {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The offset, limited to the end of the copy.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    /// The text that was committed with it.
+    #[prost(string, tag = "4")]
+    pub metadata: ::prost::alloc::string::String,
+}
+/// CopyOffsetsResponse tells whether the group is in use in this cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyOffsetsResponse {
+    /// Why some offsets were not stored. Empty if all were.
+    #[prost(string, tag = "1")]
+    pub skipped: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
 pub mod raft_service_client {
@@ -3849,6 +3902,378 @@ pub mod replacement_peer_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.ReplacementPeerService";
     impl<T> tonic::server::NamedService for ReplacementPeerServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod mirror_peer_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// MirrorPeerService has the calls between brokers for mirrors and write modes.
+    #[derive(Debug, Clone)]
+    pub struct MirrorPeerServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> MirrorPeerServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MirrorPeerServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MirrorPeerServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// ReportMirror reports the partitions that the receiving broker leads.
+        pub async fn report_mirror(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportMirrorResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorPeerService/ReportMirror",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorPeerService", "ReportMirror"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// CopyOffsets stores a source's offsets at the leader of a group's coordinator.
+        pub async fn copy_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CopyOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CopyOffsetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorPeerService/CopyOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorPeerService", "CopyOffsets"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod mirror_peer_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with MirrorPeerServiceServer.
+    #[async_trait]
+    pub trait MirrorPeerService: std::marker::Send + std::marker::Sync + 'static {
+        /// ReportMirror reports the partitions that the receiving broker leads.
+        async fn report_mirror(
+            &self,
+            request: tonic::Request<super::ReportMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportMirrorResponse>,
+            tonic::Status,
+        >;
+        /// CopyOffsets stores a source's offsets at the leader of a group's coordinator.
+        async fn copy_offsets(
+            &self,
+            request: tonic::Request<super::CopyOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CopyOffsetsResponse>,
+            tonic::Status,
+        >;
+    }
+    /// MirrorPeerService has the calls between brokers for mirrors and write modes.
+    #[derive(Debug)]
+    pub struct MirrorPeerServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> MirrorPeerServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for MirrorPeerServiceServer<T>
+    where
+        T: MirrorPeerService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.MirrorPeerService/ReportMirror" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportMirrorSvc<T: MirrorPeerService>(pub Arc<T>);
+                    impl<
+                        T: MirrorPeerService,
+                    > tonic::server::UnaryService<super::ReportMirrorRequest>
+                    for ReportMirrorSvc<T> {
+                        type Response = super::ReportMirrorResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportMirrorRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorPeerService>::report_mirror(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportMirrorSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.MirrorPeerService/CopyOffsets" => {
+                    #[allow(non_camel_case_types)]
+                    struct CopyOffsetsSvc<T: MirrorPeerService>(pub Arc<T>);
+                    impl<
+                        T: MirrorPeerService,
+                    > tonic::server::UnaryService<super::CopyOffsetsRequest>
+                    for CopyOffsetsSvc<T> {
+                        type Response = super::CopyOffsetsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CopyOffsetsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorPeerService>::copy_offsets(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CopyOffsetsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for MirrorPeerServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.MirrorPeerService";
+    impl<T> tonic::server::NamedService for MirrorPeerServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

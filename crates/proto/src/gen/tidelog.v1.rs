@@ -85,6 +85,8 @@
 ///   39 INVALID_REPLICA_ASSIGNMENT   INVALID_ARGUMENT    illegal list of replicas
 ///   40 INVALID_CONFIG               INVALID_ARGUMENT    unknown config or illegal value
 ///   42 INVALID_REQUEST              INVALID_ARGUMENT    malformed request, or one above a limit
+///   44 POLICY_VIOLATION             FAILED_PRECONDITION the topic is read-only or a mirror
+/// 1013 MIRROR_SOURCE_FAILED         FAILED_PRECONDITION a mirror cannot use its source
 ///   45 OUT_OF_ORDER_SEQUENCE_NUMBER FAILED_PRECONDITION gap in the producer's sequence
 ///   46 DUPLICATE_SEQUENCE_NUMBER    FAILED_PRECONDITION already written; the offset is no longer known
 ///   47 INVALID_PRODUCER_EPOCH       FAILED_PRECONDITION a newer epoch fenced the producer
@@ -239,6 +241,16 @@ pub struct ConfigEntry {
     /// Where the value comes from.
     #[prost(enumeration = "ConfigSource", tag = "3")]
     pub source: i32,
+}
+/// OffsetRange is a range of offsets in a partition.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OffsetRange {
+    /// The first offset.
+    #[prost(int64, tag = "1")]
+    pub start: i64,
+    /// The offset after the last one.
+    #[prost(int64, tag = "2")]
+    pub end: i64,
 }
 /// OffsetBound is the start or the end of a partition's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -648,6 +660,10 @@ pub struct ClusterHealthResponse {
     /// The brokers that have lost their disk and are not fully replaced yet, sorted by id.
     #[prost(message, repeated, tag = "20")]
     pub replacements: ::prost::alloc::vec::Vec<BrokerReplacement>,
+    /// The problems of mirrors, such as a stopped partition or lost records. At most 20. They don't
+    /// affect `status`.
+    #[prost(string, repeated, tag = "21")]
+    pub mirror_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// BrokerReplacement is the state of a broker that has lost its disk.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4546,7 +4562,7 @@ pub struct ListOffsetsResponse {
     pub results: ::prost::alloc::vec::Vec<ListOffsetsResult>,
 }
 /// ListOffsetsResult is the result for one item.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListOffsetsResult {
     /// The outcome.
     #[prost(oneof = "list_offsets_result::Result", tags = "1, 2")]
@@ -4555,7 +4571,7 @@ pub struct ListOffsetsResult {
 /// Nested message and enum types in `ListOffsetsResult`.
 pub mod list_offsets_result {
     /// The outcome.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Result {
         /// The offset.
         #[prost(message, tag = "1")]
@@ -4566,7 +4582,7 @@ pub mod list_offsets_result {
     }
 }
 /// ListedOffset is an offset that was looked up.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListedOffset {
     /// The offset.
     #[prost(int64, tag = "1")]
@@ -4583,6 +4599,10 @@ pub struct ListedOffset {
     /// after the last record that a read-committed consumer gets. Measure lag up to here.
     #[prost(int64, optional, tag = "4")]
     pub records_end: ::core::option::Option<i64>,
+    /// For the latest offset of a partition that is or was a mirror: its widest ranges of offsets without
+    /// records, in ascending order. Leave them out of lag and counts.
+    #[prost(message, repeated, tag = "5")]
+    pub gaps: ::prost::alloc::vec::Vec<OffsetRange>,
 }
 /// InitProducerRequest asks for a new producer id, or for the next epoch of an existing one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -11168,6 +11188,1244 @@ pub mod queue_backup_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.QueueBackupService";
     impl<T> tonic::server::NamedService for QueueBackupServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// MirrorSettings says what a mirror copies.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MirrorSettings {
+    /// A regular expression for the whole names of the topics.
+    #[prost(string, tag = "1")]
+    pub topics: ::prost::alloc::string::String,
+    /// The same for the consumer groups. An empty one matches none.
+    #[prost(string, tag = "2")]
+    pub groups: ::prost::alloc::string::String,
+    /// Whether to copy the schema registry.
+    #[prost(bool, tag = "3")]
+    pub schemas: bool,
+    /// Whether to copy ACLs.
+    #[prost(bool, tag = "4")]
+    pub acls: bool,
+    /// Whether to copy users, API tokens and quotas. The source must be Tidelog.
+    #[prost(bool, tag = "5")]
+    pub users: bool,
+    /// Whether the topics apply their own retention, instead of following the source's log start.
+    #[prost(bool, tag = "6")]
+    pub own_retention: bool,
+}
+/// CreateMirrorRequest defines a mirror.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateMirrorRequest {
+    /// The name of the source's file in `mirror.sources_dir`, without ".toml".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// What to copy.
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<MirrorSettings>,
+    /// Whether to replace the settings of an existing mirror, instead of failing with DUPLICATE_RESOURCE.
+    #[prost(bool, tag = "3")]
+    pub replace: bool,
+    /// Whether to change nothing.
+    #[prost(bool, tag = "4")]
+    pub validate_only: bool,
+}
+/// CreateMirrorResponse lists what the mirror will copy.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateMirrorResponse {
+    /// Id of the source cluster.
+    #[prost(string, tag = "1")]
+    pub source_cluster_id: ::prost::alloc::string::String,
+    /// The topics.
+    #[prost(string, repeated, tag = "2")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Their total number of partitions.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    /// The consumer groups.
+    #[prost(string, repeated, tag = "4")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of subjects.
+    #[prost(uint32, tag = "5")]
+    pub subjects: u32,
+    /// The number of ACLs.
+    #[prost(uint32, tag = "6")]
+    pub acls: u32,
+    /// The users that those ACLs name, and that this cluster will lack.
+    #[prost(string, repeated, tag = "7")]
+    pub users_to_create: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What is not copied, and why.
+    #[prost(string, repeated, tag = "8")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// DescribeMirrorsRequest selects mirrors.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeMirrorsRequest {
+    /// A mirror's name. Empty means all.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+/// DescribeMirrorsResponse lists mirrors.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeMirrorsResponse {
+    /// The mirrors, sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub mirrors: ::prost::alloc::vec::Vec<Mirror>,
+}
+/// Mirror is the status of a mirror.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Mirror {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// What it copies.
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<MirrorSettings>,
+    /// Id of the source cluster.
+    #[prost(string, tag = "3")]
+    pub source_cluster_id: ::prost::alloc::string::String,
+    /// "running", "paused", or "finished" once all its topics are promoted.
+    #[prost(string, tag = "4")]
+    pub state: ::prost::alloc::string::String,
+    /// The topics, sorted by name.
+    #[prost(message, repeated, tag = "5")]
+    pub topics: ::prost::alloc::vec::Vec<MirrorTopic>,
+    /// Why topics, offsets, schemas, users or queues cannot be copied now.
+    #[prost(string, repeated, tag = "6")]
+    pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What is left out on purpose.
+    #[prost(string, repeated, tag = "7")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How long ago all committed offsets were last copied. A new controller counts from its start.
+    #[prost(uint64, optional, tag = "8")]
+    pub offsets_age_ms: ::core::option::Option<u64>,
+}
+/// MirrorTopic is the status of a topic.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MirrorTopic {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Its id in this cluster.
+    #[prost(string, tag = "2")]
+    pub topic_id: ::prost::alloc::string::String,
+    /// Its id at the source.
+    #[prost(string, tag = "3")]
+    pub source_topic_id: ::prost::alloc::string::String,
+    /// "copying", "waiting" while a partition has a problem, "stopped", "paused", "promoting",
+    /// "promoted", or "read-only" if it was made so after its promotion.
+    #[prost(string, tag = "4")]
+    pub state: ::prost::alloc::string::String,
+    /// The partitions, in order.
+    #[prost(message, repeated, tag = "5")]
+    pub partitions: ::prost::alloc::vec::Vec<MirrorPartition>,
+    /// The sum of their lags.
+    #[prost(uint64, tag = "6")]
+    pub lag_records: u64,
+    /// The longest of their lags. Absent if one is unknown.
+    #[prost(uint64, optional, tag = "7")]
+    pub lag_ms: ::core::option::Option<u64>,
+    /// The most serious problem of a partition. Empty if there is none.
+    #[prost(string, tag = "8")]
+    pub problem: ::prost::alloc::string::String,
+}
+/// MirrorPartition is the status of a partition, as its leader reports it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MirrorPartition {
+    /// The partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// From the log start to the high watermark. Absent while the partition has no leader.
+    #[prost(message, optional, tag = "2")]
+    pub log: ::core::option::Option<OffsetRange>,
+    /// The offset after the last committed record. In a mirror, after the last that it had before it
+    /// became one.
+    #[prost(int64, tag = "3")]
+    pub records_end: i64,
+    /// The source's high watermark at the last contact. Absent if it is unknown.
+    #[prost(int64, optional, tag = "4")]
+    pub source_end: ::core::option::Option<i64>,
+    /// The offsets below it that are not copied. After a failover, those that never will be.
+    #[prost(uint64, tag = "5")]
+    pub lag_records: u64,
+    /// How long ago the copy was last complete, or else began. Absent if that is unknown.
+    #[prost(uint64, optional, tag = "6")]
+    pub lag_ms: ::core::option::Option<u64>,
+    /// How long the source's high watermark has not moved.
+    #[prost(uint64, tag = "7")]
+    pub quiet_ms: u64,
+    /// What holds the copy back. Empty if nothing does.
+    #[prost(string, tag = "8")]
+    pub problem: ::prost::alloc::string::String,
+    /// Whether that needs an operator.
+    #[prost(bool, tag = "9")]
+    pub is_stopped: bool,
+    /// The last offsets that the source deleted before they were copied.
+    #[prost(message, optional, tag = "10")]
+    pub lost: ::core::option::Option<OffsetRange>,
+    /// After a promotion: from the end of the copy to the first offset for this cluster's producers.
+    #[prost(message, optional, tag = "11")]
+    pub handover: ::core::option::Option<OffsetRange>,
+    /// The revision of the write mode that is in force. It is 0 while a failover's gap is written, or a
+    /// read-only partition has an open transaction.
+    #[prost(uint64, tag = "12")]
+    pub revision: u64,
+}
+/// ChangeMirrorRequest names a mirror and an action.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeMirrorRequest {
+    /// The mirror.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The action.
+    #[prost(enumeration = "MirrorAction", tag = "2")]
+    pub action: i32,
+    /// Whether to change nothing.
+    #[prost(bool, tag = "3")]
+    pub validate_only: bool,
+}
+/// ChangeMirrorResponse lists the affected topics.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeMirrorResponse {
+    /// The mirror's unpromoted topics.
+    #[prost(string, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// VerifyMirrorRequest names the records to compare.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyMirrorRequest {
+    /// The mirror.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Name of the topic.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "3")]
+    pub partition: u32,
+    /// The offsets. Those that either cluster has deleted by retention are skipped.
+    #[prost(message, optional, tag = "4")]
+    pub offsets: ::core::option::Option<OffsetRange>,
+}
+/// VerifyMirrorResponse is the result for the offsets below `next_offset`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyMirrorResponse {
+    /// Where to continue.
+    #[prost(int64, tag = "1")]
+    pub next_offset: i64,
+    /// The number of records that are the same in both clusters.
+    #[prost(uint64, tag = "2")]
+    pub equal: u64,
+    /// The number of records that one cluster lacks for a known reason: compaction, or a failover.
+    #[prost(uint64, tag = "3")]
+    pub one_sided: u64,
+    /// The first difference, which ends the comparison. Empty if there is none.
+    #[prost(string, tag = "4")]
+    pub difference: ::prost::alloc::string::String,
+}
+/// PromoteMirrorRequest names the topics to promote.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteMirrorRequest {
+    /// The mirror.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The topics. Empty means all.
+    #[prost(string, repeated, tag = "2")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Set for a failover, which does not contact the source. Each partition skips this many offsets
+    /// beyond the source's last known end.
+    #[prost(uint64, optional, tag = "3")]
+    pub failover_gap: ::core::option::Option<u64>,
+    /// Whether to change nothing.
+    #[prost(bool, tag = "4")]
+    pub validate_only: bool,
+}
+/// PromoteMirrorResponse tells how far a promotion is.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PromoteMirrorResponse {
+    /// What must happen first. Empty once the topics are writable or, with `validate_only`, ready.
+    #[prost(string, tag = "1")]
+    pub waiting_for: ::prost::alloc::string::String,
+    /// The topics.
+    #[prost(message, repeated, tag = "2")]
+    pub topics: ::prost::alloc::vec::Vec<MirrorTopic>,
+    /// What the operator should know, such as groups that still run at the source.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// RejoinMirrorRequest names the topics that follow the promoted cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RejoinMirrorRequest {
+    /// The mirror, whose source is the promoted cluster. It is created if necessary.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The topics. Empty means all that were promoted there.
+    #[prost(string, repeated, tag = "2")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether to change nothing.
+    #[prost(bool, tag = "3")]
+    pub validate_only: bool,
+}
+/// RejoinMirrorResponse has the result for each topic.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RejoinMirrorResponse {
+    /// What must happen first, such as the end of a transaction.
+    #[prost(string, tag = "1")]
+    pub waiting_for: ::prost::alloc::string::String,
+    /// The topics.
+    #[prost(message, repeated, tag = "2")]
+    pub topics: ::prost::alloc::vec::Vec<RejoinedTopic>,
+}
+/// RejoinedTopic is the result for one topic.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RejoinedTopic {
+    /// Name of the topic.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Why the topic cannot follow its copy. It then stays read-only. Empty if it can.
+    #[prost(string, tag = "2")]
+    pub refusal: ::prost::alloc::string::String,
+    /// For each partition in order, the offsets whose records the promoted cluster never got.
+    #[prost(message, repeated, tag = "3")]
+    pub uncopied: ::prost::alloc::vec::Vec<OffsetRange>,
+}
+/// SetTopicModeRequest names topics that are not mirrors.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetTopicModeRequest {
+    /// The topics.
+    #[prost(string, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True to refuse all writes, and false to allow them again.
+    #[prost(bool, tag = "2")]
+    pub read_only: bool,
+    /// If set, the call fails with INCONSISTENT_CLUSTER_ID in any other cluster.
+    #[prost(string, tag = "3")]
+    pub cluster_id: ::prost::alloc::string::String,
+}
+/// SetTopicModeResponse tells whether the mode is in force.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetTopicModeResponse {
+    /// What must happen first, such as the end of a transaction. Empty once it is in force.
+    #[prost(string, tag = "1")]
+    pub waiting_for: ::prost::alloc::string::String,
+}
+/// ExportToMirrorRequest selects what to export.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportToMirrorRequest {
+    /// Whether to include users, API tokens and quotas. That needs Alter on the cluster, and TLS.
+    #[prost(bool, tag = "1")]
+    pub users: bool,
+}
+/// ExportToMirrorResponse is for another Tidelog broker.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportToMirrorResponse {
+    /// Id of this cluster.
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// The users with their SCRAM verifiers, the hashes of their tokens, and the quotas.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub users: ::prost::bytes::Bytes,
+    /// The queues that outlive their connections.
+    #[prost(message, repeated, tag = "3")]
+    pub queues: ::prost::alloc::vec::Vec<ExportedQueue>,
+}
+/// ExportedQueue names a queue for QueueBackupService.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportedQueue {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// Name of its topic.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+}
+/// MirrorAction is a change that needs no arguments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum MirrorAction {
+    /// Invalid.
+    Unspecified = 0,
+    /// Stop copying.
+    Pause = 1,
+    /// Continue, and make stopped partitions try again.
+    Resume = 2,
+    /// Delete the mirror. Its unpromoted topics keep their records, and stay read-only.
+    Delete = 3,
+}
+impl MirrorAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "MIRROR_ACTION_UNSPECIFIED",
+            Self::Pause => "MIRROR_ACTION_PAUSE",
+            Self::Resume => "MIRROR_ACTION_RESUME",
+            Self::Delete => "MIRROR_ACTION_DELETE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MIRROR_ACTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "MIRROR_ACTION_PAUSE" => Some(Self::Pause),
+            "MIRROR_ACTION_RESUME" => Some(Self::Resume),
+            "MIRROR_ACTION_DELETE" => Some(Self::Delete),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod mirror_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// MirrorService manages mirrors. Any broker accepts its calls, and each is safe to repeat. They need
+    /// the feature level `mirroring`, and Alter on the cluster unless noted otherwise. A call that must
+    /// reach the source fails with MIRROR_SOURCE_FAILED if it cannot.
+    #[derive(Debug, Clone)]
+    pub struct MirrorServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> MirrorServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MirrorServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MirrorServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// CreateMirror checks the source, and starts copying from it.
+        pub async fn create_mirror(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateMirrorResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorService/CreateMirror",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorService", "CreateMirror"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// DescribeMirrors returns the progress of mirrors. It needs Describe on the cluster, and leaves out
+        /// the topics that the caller may not describe.
+        pub async fn describe_mirrors(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeMirrorsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeMirrorsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorService/DescribeMirrors",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorService", "DescribeMirrors"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ChangeMirror pauses, resumes or deletes a mirror.
+        pub async fn change_mirror(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeMirrorResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorService/ChangeMirror",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorService", "ChangeMirror"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// VerifyMirror compares the next records of one partition with the source's.
+        pub async fn verify_mirror(
+            &mut self,
+            request: impl tonic::IntoRequest<super::VerifyMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VerifyMirrorResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorService/VerifyMirror",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorService", "VerifyMirror"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// PromoteMirror makes topics writable. Repeat it until `waiting_for` is empty.
+        pub async fn promote_mirror(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PromoteMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteMirrorResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorService/PromoteMirror",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorService", "PromoteMirror"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// RejoinMirror turns topics into mirrors of their promoted copies. Repeat it until `waiting_for` is
+        /// empty.
+        pub async fn rejoin_mirror(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RejoinMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RejoinMirrorResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorService/RejoinMirror",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorService", "RejoinMirror"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// SetTopicMode makes topics read-only or writable. It needs Alter on the topics. Repeat it until
+        /// `waiting_for` is empty.
+        pub async fn set_topic_mode(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetTopicModeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetTopicModeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorService/SetTopicMode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorService", "SetTopicMode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ExportToMirror returns what a mirror of this cluster cannot get through Kafka's protocol. It
+        /// needs Describe on the cluster, and leaves out the queues of topics that the caller may not describe.
+        pub async fn export_to_mirror(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportToMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportToMirrorResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.MirrorService/ExportToMirror",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.MirrorService", "ExportToMirror"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod mirror_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with MirrorServiceServer.
+    #[async_trait]
+    pub trait MirrorService: std::marker::Send + std::marker::Sync + 'static {
+        /// CreateMirror checks the source, and starts copying from it.
+        async fn create_mirror(
+            &self,
+            request: tonic::Request<super::CreateMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateMirrorResponse>,
+            tonic::Status,
+        >;
+        /// DescribeMirrors returns the progress of mirrors. It needs Describe on the cluster, and leaves out
+        /// the topics that the caller may not describe.
+        async fn describe_mirrors(
+            &self,
+            request: tonic::Request<super::DescribeMirrorsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeMirrorsResponse>,
+            tonic::Status,
+        >;
+        /// ChangeMirror pauses, resumes or deletes a mirror.
+        async fn change_mirror(
+            &self,
+            request: tonic::Request<super::ChangeMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeMirrorResponse>,
+            tonic::Status,
+        >;
+        /// VerifyMirror compares the next records of one partition with the source's.
+        async fn verify_mirror(
+            &self,
+            request: tonic::Request<super::VerifyMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VerifyMirrorResponse>,
+            tonic::Status,
+        >;
+        /// PromoteMirror makes topics writable. Repeat it until `waiting_for` is empty.
+        async fn promote_mirror(
+            &self,
+            request: tonic::Request<super::PromoteMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteMirrorResponse>,
+            tonic::Status,
+        >;
+        /// RejoinMirror turns topics into mirrors of their promoted copies. Repeat it until `waiting_for` is
+        /// empty.
+        async fn rejoin_mirror(
+            &self,
+            request: tonic::Request<super::RejoinMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RejoinMirrorResponse>,
+            tonic::Status,
+        >;
+        /// SetTopicMode makes topics read-only or writable. It needs Alter on the topics. Repeat it until
+        /// `waiting_for` is empty.
+        async fn set_topic_mode(
+            &self,
+            request: tonic::Request<super::SetTopicModeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetTopicModeResponse>,
+            tonic::Status,
+        >;
+        /// ExportToMirror returns what a mirror of this cluster cannot get through Kafka's protocol. It
+        /// needs Describe on the cluster, and leaves out the queues of topics that the caller may not describe.
+        async fn export_to_mirror(
+            &self,
+            request: tonic::Request<super::ExportToMirrorRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportToMirrorResponse>,
+            tonic::Status,
+        >;
+    }
+    /// MirrorService manages mirrors. Any broker accepts its calls, and each is safe to repeat. They need
+    /// the feature level `mirroring`, and Alter on the cluster unless noted otherwise. A call that must
+    /// reach the source fails with MIRROR_SOURCE_FAILED if it cannot.
+    #[derive(Debug)]
+    pub struct MirrorServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> MirrorServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for MirrorServiceServer<T>
+    where
+        T: MirrorService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.MirrorService/CreateMirror" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateMirrorSvc<T: MirrorService>(pub Arc<T>);
+                    impl<
+                        T: MirrorService,
+                    > tonic::server::UnaryService<super::CreateMirrorRequest>
+                    for CreateMirrorSvc<T> {
+                        type Response = super::CreateMirrorResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateMirrorRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorService>::create_mirror(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateMirrorSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.MirrorService/DescribeMirrors" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeMirrorsSvc<T: MirrorService>(pub Arc<T>);
+                    impl<
+                        T: MirrorService,
+                    > tonic::server::UnaryService<super::DescribeMirrorsRequest>
+                    for DescribeMirrorsSvc<T> {
+                        type Response = super::DescribeMirrorsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeMirrorsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorService>::describe_mirrors(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeMirrorsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.MirrorService/ChangeMirror" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeMirrorSvc<T: MirrorService>(pub Arc<T>);
+                    impl<
+                        T: MirrorService,
+                    > tonic::server::UnaryService<super::ChangeMirrorRequest>
+                    for ChangeMirrorSvc<T> {
+                        type Response = super::ChangeMirrorResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeMirrorRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorService>::change_mirror(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeMirrorSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.MirrorService/VerifyMirror" => {
+                    #[allow(non_camel_case_types)]
+                    struct VerifyMirrorSvc<T: MirrorService>(pub Arc<T>);
+                    impl<
+                        T: MirrorService,
+                    > tonic::server::UnaryService<super::VerifyMirrorRequest>
+                    for VerifyMirrorSvc<T> {
+                        type Response = super::VerifyMirrorResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VerifyMirrorRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorService>::verify_mirror(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VerifyMirrorSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.MirrorService/PromoteMirror" => {
+                    #[allow(non_camel_case_types)]
+                    struct PromoteMirrorSvc<T: MirrorService>(pub Arc<T>);
+                    impl<
+                        T: MirrorService,
+                    > tonic::server::UnaryService<super::PromoteMirrorRequest>
+                    for PromoteMirrorSvc<T> {
+                        type Response = super::PromoteMirrorResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PromoteMirrorRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorService>::promote_mirror(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PromoteMirrorSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.MirrorService/RejoinMirror" => {
+                    #[allow(non_camel_case_types)]
+                    struct RejoinMirrorSvc<T: MirrorService>(pub Arc<T>);
+                    impl<
+                        T: MirrorService,
+                    > tonic::server::UnaryService<super::RejoinMirrorRequest>
+                    for RejoinMirrorSvc<T> {
+                        type Response = super::RejoinMirrorResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RejoinMirrorRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorService>::rejoin_mirror(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RejoinMirrorSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.MirrorService/SetTopicMode" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetTopicModeSvc<T: MirrorService>(pub Arc<T>);
+                    impl<
+                        T: MirrorService,
+                    > tonic::server::UnaryService<super::SetTopicModeRequest>
+                    for SetTopicModeSvc<T> {
+                        type Response = super::SetTopicModeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetTopicModeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorService>::set_topic_mode(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetTopicModeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.MirrorService/ExportToMirror" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportToMirrorSvc<T: MirrorService>(pub Arc<T>);
+                    impl<
+                        T: MirrorService,
+                    > tonic::server::UnaryService<super::ExportToMirrorRequest>
+                    for ExportToMirrorSvc<T> {
+                        type Response = super::ExportToMirrorResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportToMirrorRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MirrorService>::export_to_mirror(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportToMirrorSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for MirrorServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.MirrorService";
+    impl<T> tonic::server::NamedService for MirrorServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

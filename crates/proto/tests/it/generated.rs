@@ -22,6 +22,9 @@ fn generated_code_is_committed() {
         // messages.
         .message_attribute(".tidelog.v1.QueuePartition", "#[derive(Eq, Hash)]")
         .message_attribute(".tidelog.v1.DescribeConfigurationResponse", "#[derive(Eq, Hash)]")
+        .message_attribute(".tidelog.v1.ListedOffset", "#[derive(Eq, Hash)]")
+        .message_attribute(".tidelog.v1.ListOffsetsResult", "#[derive(Eq, Hash)]")
+        .enum_attribute(".tidelog.v1.ListOffsetsResult.result", "#[derive(Eq, Hash)]")
         // These carry secrets. `src/security.rs` implements `Debug` for them.
         .skip_debug([
             ".tidelog.v1.CreateUserRequest",

@@ -28,6 +28,7 @@ use crate::link::rejections::PreVoteRejections;
 use crate::link::stragglers::Stragglers;
 use crate::metadata::Metadata;
 use crate::partition::sequencing::SequencerTask;
+use crate::partition::sequencing::mode_gate::ModeGate;
 use crate::partition::sequencing::queue::AppendQueue;
 use crate::partition::settings::PartitionConfig;
 use crate::partition::watermarks::track_watermarks;
@@ -87,6 +88,7 @@ impl Node {
         let (progress, applied) = watch::channel(Progress::default());
         let machine = Box::new(PartitionMachine::new(progress));
         let (transactions, has_queues) = (machine.transactions(), machine.has_queues());
+        let writes = machine.writes();
         let log_config = self.log_config(config.segment_bytes);
         let voters = voters.iter().copied().collect();
         let replica =
@@ -97,7 +99,8 @@ impl Node {
         let (clock, background) =
             (Arc::clone(&self.shared.env.clock), Arc::clone(&self.shared.background));
         let queue = AppendQueue::new(queue, Arc::clone(&self.shared.proposals));
-        let sequencing = SequencerTask::new(replica.clone(), clock, background, queue, sent);
+        let mode = ModeGate::new(writes.clone(), transactions.clone(), applied.clone());
+        let sequencing = SequencerTask::new(replica.clone(), clock, background, queue, sent, mode);
         let sequencing = tokio::spawn(sequencing.run());
         let (handle, shared) = (replica.clone(), Arc::clone(&self.shared));
         tokio::spawn(async move {
@@ -120,6 +123,7 @@ impl Node {
             progress: applied,
             transactions,
             has_queues,
+            writes,
             replica,
             appends,
             controls,

@@ -12,6 +12,7 @@ pub(crate) mod sequencing;
 pub(crate) mod settings;
 mod transactions;
 pub(crate) mod watermarks;
+mod write_mode;
 
 use std::fmt;
 use std::future::Future;
@@ -22,7 +23,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tidelog_log::CacheBudget;
-use tidelog_state::partition::{Command, Transactions};
+use tidelog_state::partition::{Command, Transactions, WriteState};
 use tidelog_types::batch::Info;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};
@@ -61,6 +62,7 @@ pub struct Partition {
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) transactions: watch::Receiver<Arc<Transactions>>,
     pub(crate) has_queues: Arc<AtomicBool>,
+    pub(crate) writes: watch::Receiver<Arc<WriteState>>,
     pub(crate) executor: Arc<dyn Executor>,
     pub(crate) config: Arc<Mutex<PartitionConfig>>,
     /// The wall-clock time of the last retention check. `None` if this replica was not the leader,

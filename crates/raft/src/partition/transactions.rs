@@ -8,7 +8,7 @@ use tidelog_state::partition::Transactions;
 use tidelog_types::Timestamp;
 use tidelog_types::batch::{self, BatchKind, Info, SharedBatch};
 use tidelog_types::transaction::{AbortedSet, Marker, TransactionNumber};
-use tidelog_types::{Offset, canary};
+use tidelog_types::{ErrorCode, Offset, canary};
 use tokio::sync::oneshot;
 
 use super::read::ReadError;
@@ -74,7 +74,12 @@ impl Partition {
         let reply = Reply { outcome, reservation: Box::new(()) };
         let append = Append { batch, info, kind: AppendKind::Marker(marker), reply };
         self.appends.send(append).await.map_err(|_| ProposeError::NotLeader { hint: None })?;
-        PendingAppend(pending).await.map(drop)
+        match PendingAppend(pending).await {
+            // The partition is not writable and has no records of the transaction. Only a confirmed
+            // leader knows that for certain.
+            Err(ProposeError::Rejected(ErrorCode::PolicyViolation)) => self.linearize().await,
+            appended => appended.map(drop),
+        }
     }
 
     /// Finds the aborted transactions among consecutive `batches` below the last stable offset.

@@ -43,12 +43,17 @@ pub(crate) struct PartitionMachine {
     progress: watch::Sender<Progress>,
     transactions: watch::Sender<Arc<partition::Transactions>>,
     has_queues: Arc<AtomicBool>,
+    writes: watch::Sender<Arc<partition::WriteState>>,
 }
 
 impl PartitionMachine {
     pub(crate) fn new(progress: watch::Sender<Progress>) -> Self {
-        let (transactions, has_queues) = Default::default();
-        Self { state: partition::Machine::new(), progress, transactions, has_queues }
+        let (transactions, has_queues, writes) = Default::default();
+        Self { state: partition::Machine::new(), progress, transactions, has_queues, writes }
+    }
+
+    pub(crate) fn writes(&self) -> watch::Receiver<Arc<partition::WriteState>> {
+        self.writes.subscribe()
     }
 
     pub(crate) fn has_queues(&self) -> Arc<AtomicBool> {
@@ -70,6 +75,13 @@ impl Machine for PartitionMachine {
         let event = match &entry.payload {
             EntryPayload::Blank => partition::Event::Blank,
             EntryPayload::Membership(_) => partition::Event::Membership,
+            EntryPayload::Normal(Proposal::Command { append_time, body })
+                if partition::ModeCommand::is_encoded_in(body) =>
+            {
+                let command = partition::ModeCommand::decode(body).map_err(io::Error::other)?;
+                self.state.apply_mode_command(entry.position(), &command, *append_time);
+                return Ok(Outcome::Partition(partition::Outcome::None));
+            }
             EntryPayload::Normal(Proposal::Command { append_time, body })
                 if queue::Command::is_encoded_in(body) =>
             {
@@ -113,11 +125,15 @@ impl Machine for PartitionMachine {
     }
 
     fn publish(&mut self) {
-        // Publish the transactions first. A reader that saw the new high watermark with the old
+        if !Arc::ptr_eq(&self.writes.borrow(), self.state.write_state()) {
+            self.writes.send_replace(Arc::clone(self.state.write_state()));
+        }
+        // Publish the progress last. A reader that saw the new high watermark with the old
         // transactions would take the records of a new transaction for committed ones.
         if !Arc::ptr_eq(&self.transactions.borrow(), self.state.transactions()) {
             self.transactions.send_replace(Arc::clone(self.state.transactions()));
         }
+
         self.has_queues.store(!self.state.queues().all().is_empty(), Ordering::Relaxed);
         let progress = Progress {
             applied: self.state.applied(),

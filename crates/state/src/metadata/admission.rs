@@ -59,6 +59,7 @@ impl Machine {
 
     /// New partitions move keys and ids to other partitions.
     fn admit_new_partitions(&self, topic: TopicId) -> Result<(), Rejection> {
+        self.refuse_mirror(topic)?;
         let harm = self.queues.on_topic(topic).find_map(|queue| match &queue.settings {
             settings if settings.ordered => Some(format!(
                 "the ordered queue {} would deliver some keys out of order",

@@ -5,7 +5,7 @@
 
 use tidelog_types::{BrokerId, FeatureLevel, LogPosition, NodeId, RaftGroupId, Term, TopicId};
 
-use super::{BrokerSpec, ClusterId, QueueChange, SchemaChange, SecurityChange};
+use super::{BrokerSpec, ClusterId, MirrorChange, QueueChange, SchemaChange, SecurityChange};
 
 /// A command to the metadata Raft group. Every command is safe to propose again if its response was
 /// lost.
@@ -165,6 +165,20 @@ pub enum Command {
     ChangeSchemas {
         /// The change.
         change: SchemaChange,
+    },
+    /// Changes a mirror. Needs [`FeatureLevel::MIRRORING`].
+    ChangeMirror {
+        /// The mirror's name.
+        name: String,
+        /// The change.
+        change: MirrorChange,
+    },
+    /// Makes topics read-only, or writable again. Needs [`FeatureLevel::MIRRORING`].
+    SetReadOnly {
+        /// The topics, which must not be mirrors.
+        topics: Vec<TopicId>,
+        /// False to make them writable.
+        is_read_only: bool,
     },
 }
 

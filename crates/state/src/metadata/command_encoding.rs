@@ -12,6 +12,8 @@
 //!   20 change security (see `security/encoding.rs`)
 //!   21 change queues (see `queues/encoding.rs`)
 //!   22 change schemas (see `schemas/encoding.rs`)
+//!   23 change mirror (see `mirrors/encoding.rs`)
+//!   24 set read-only
 //! ```
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
@@ -23,7 +25,7 @@ use tidelog_types::{
 use super::security::{read_change, write_change};
 use super::{
     Address, AssignmentTarget, BrokerSpec, ClusterId, Command, ConfigChange, ConfigScope,
-    LeaderReport, MembersReport, PartitionMove, QueueChange, SchemaChange, Software,
+    LeaderReport, MembersReport, MirrorChange, PartitionMove, QueueChange, SchemaChange, Software,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
@@ -148,6 +150,14 @@ fn write_command(writer: &mut Writer, command: &Command) {
         Command::ChangeSecurity { changes } => writer.tag(20).list(changes.iter(), write_change),
         Command::ChangeQueues { change } => change.write(writer.tag(21)),
         Command::ChangeSchemas { change } => change.write(writer.tag(22)),
+        Command::ChangeMirror { name, change } => {
+            writer.tag(23).text(name);
+            change.write(writer);
+        }
+        Command::SetReadOnly { topics, is_read_only } => {
+            writer.tag(24).list(topics.iter().map(|topic| topic.0), Writer::u128);
+            writer.flag(*is_read_only);
+        }
     }
 }
 
@@ -221,6 +231,11 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
         20 => Command::ChangeSecurity { changes: reader.list(read_change)? },
         21 => Command::ChangeQueues { change: QueueChange::read(reader)? },
         22 => Command::ChangeSchemas { change: SchemaChange::read(reader)? },
+        23 => Command::ChangeMirror { name: reader.text()?, change: MirrorChange::read(reader)? },
+        24 => Command::SetReadOnly {
+            topics: reader.list(|reader| reader.u128().map(TopicId))?,
+            is_read_only: reader.flag()?,
+        },
         _ => return Err(reader.malformed()),
     })
 }

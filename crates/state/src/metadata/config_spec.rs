@@ -97,6 +97,12 @@ impl ConfigSpec {
         self.rule.default_value().to_string()
     }
 
+    /// Returns a value as the metadata would store it, or `None` if it is not allowed.
+    #[must_use]
+    pub fn canonical(&self, text: &str) -> Option<String> {
+        self.rule.canonical(text)
+    }
+
     /// Whether the config changes what brokers do. Otherwise they only store and report it.
     #[must_use]
     pub const fn has_effect(&self) -> bool {

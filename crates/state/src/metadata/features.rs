@@ -55,6 +55,10 @@ impl Machine {
             Command::ChangeSchemas { .. } => {
                 self.require(FeatureLevel::SCHEMAS, "the schema registry")
             }
+            Command::ChangeMirror { .. } => self.require(FeatureLevel::MIRRORING, "a mirror"),
+            Command::SetReadOnly { .. } => {
+                self.require(FeatureLevel::MIRRORING, "a read-only topic")
+            }
             _ => Ok(()),
         }
     }

@@ -13,9 +13,9 @@ use super::config_overrides::{Catalog, invalid_config};
 use super::queues::QUEUE_PROTECTION;
 use super::{
     AssignmentTarget, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry,
-    ConfigOverrides, ConfigScope, Leader, LeaderReport, Outcome, Partition, PartitionState,
-    QueueTables, Rejection, Reply, SchemaTables, ScopedConfig, SecurityTables, TimestampPolicy,
-    Topic, TopicConfig, TopicState,
+    ConfigOverrides, ConfigScope, Leader, LeaderReport, MirrorTables, Outcome, Partition,
+    PartitionState, QueueTables, Rejection, Reply, SchemaTables, ScopedConfig, SecurityTables,
+    TimestampPolicy, Topic, TopicConfig, TopicState,
 };
 use crate::DecodeError;
 
@@ -58,6 +58,7 @@ pub struct Machine {
     pub(super) security: Arc<SecurityTables>,
     pub(super) queues: Arc<QueueTables>,
     pub(super) schemas: Arc<SchemaTables>,
+    pub(super) mirrors: Arc<MirrorTables>,
 }
 
 impl Machine {
@@ -340,6 +341,12 @@ impl Machine {
             }
             Command::ChangeQueues { change } => self.change_queues(change, append_time, changes),
             Command::ChangeSchemas { change } => self.change_schemas(change),
+            Command::ChangeMirror { name, change } => {
+                self.change_mirror(name, change, append_time, changes)
+            }
+            Command::SetReadOnly { topics, is_read_only } => {
+                self.set_read_only(topics, *is_read_only, append_time)
+            }
             Command::CreateAssigned { topic, target, assignments, unreachable } => match target {
                 AssignmentTarget::NewTopic { name, configs } => {
                     let new = (*topic, name.as_str(), append_time);

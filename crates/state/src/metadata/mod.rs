@@ -1,5 +1,5 @@
 //! The cluster's metadata: brokers, topics, partition assignments, configs, producer ids, and the
-//! [`SecurityTables`], [`QueueTables`] and [`SchemaTables`].
+//! [`SecurityTables`], [`QueueTables`], [`SchemaTables`] and [`MirrorTables`].
 //!
 //! One Raft group holds the metadata, like Kafka's KRaft quorum (KIP-500), and its leader is the
 //! controller. Every broker replicates that log and applies it to a [`Machine`]. Each applied
@@ -62,6 +62,7 @@ mod event_config;
 mod features;
 mod leaders;
 mod machine;
+mod mirrors;
 mod moves;
 mod outcome;
 mod placement;
@@ -92,6 +93,7 @@ pub use config_spec::{ConfigSpec, ConfigType};
 pub use event_config::{ContentRules, KeyConfig, SchemaValidation};
 pub use features::check_levels;
 pub use machine::{Applied, Machine, PRODUCER_IDS_PER_BLOCK};
+pub use mirrors::{MIRRORS_MAX, Mirror, MirrorChange, MirrorSettings, MirrorTables, TopicMode};
 pub use outcome::{Outcome, Rejection, Reply, decode_reply, encode_reply};
 pub use placement::place;
 pub use plan::{

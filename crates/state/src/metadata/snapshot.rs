@@ -34,6 +34,9 @@
 //! of queues, and is written only while the queue tables have such additions. Version 11 has the
 //! layout of version 10, and is written only while a queue has priorities or a byte limit.
 //!
+//! While there is a mirror or a write mode, the version is 12: a snapshot of an earlier version with
+//! its length in front, followed by the tables of `mirrors/encoding.rs`.
+//!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
 //! Configs are stored as text, so that a later version can accept more values without a new format.
@@ -49,14 +52,16 @@ use super::command_encoding::{read_raised_level, read_registration, write_regist
 use super::config_overrides::Catalog;
 use super::security::{read_tables, write_tables};
 use super::{
-    Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, Partition, PartitionState,
-    QueueTables, SchemaTables, Topic, TopicState,
+    Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, MirrorTables, Partition,
+    PartitionState, QueueTables, SchemaTables, Topic, TopicState,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 11;
+pub const VERSION: u8 = 12;
+/// The snapshot version written while a queue has lanes.
+const VERSION_OF_LANES: u8 = 11;
 
 /// The snapshot version written while the queue tables have additions, but no queue has lanes.
 const VERSION_OF_ADDITIONS: u8 = 10;
@@ -87,6 +92,28 @@ const VERSION_OF_BASE_CONFIGS: u8 = 4;
 const VERSION_OF_FIRST_LEVEL: u8 = 3;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
+    let base = encode_without_mirrors(machine);
+    if machine.mirrors.is_empty() {
+        return base;
+    }
+    let mut writer = Writer::new(VERSION);
+    writer.blob(&base);
+    machine.mirrors.write(&mut writer);
+    writer.finish()
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
+    let reader = Reader::new("metadata snapshot", VERSION, bytes)?;
+    if reader.version() <= VERSION_OF_LANES {
+        return decode_without_mirrors(bytes);
+    }
+    reader.read_all(|reader| {
+        let base = decode_without_mirrors(reader.blob()?)?;
+        Ok(Machine { mirrors: Arc::new(MirrorTables::read(reader)?), ..base })
+    })
+}
+
+fn encode_without_mirrors(machine: &Machine) -> Vec<u8> {
     let is_first = machine.feature_level == FeatureLevel::FIRST;
     let version = version(machine);
     let mut writer = Writer::new(version);
@@ -131,7 +158,7 @@ fn version(machine: &Machine) -> u8 {
     if machine.feature_level == FeatureLevel::FIRST {
         VERSION_OF_FIRST_LEVEL
     } else if machine.queues.all().any(|queue| queue.settings.has_lanes()) {
-        VERSION
+        VERSION_OF_LANES
     } else if machine.queues.has_additions() {
         VERSION_OF_ADDITIONS
     } else if !machine.schemas.is_unused()
@@ -151,8 +178,8 @@ fn version(machine: &Machine) -> u8 {
     }
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
-    let mut reader = Reader::new("metadata snapshot", VERSION, bytes)?;
+fn decode_without_mirrors(bytes: &[u8]) -> Result<Machine, DecodeError> {
+    let mut reader = Reader::new("metadata snapshot", VERSION_OF_LANES, bytes)?;
     let applied = reader.option(Reader::position)?;
     let cluster = reader.option(|reader| reader.u128().map(ClusterId))?;
     let feature_level = match reader.version() {
@@ -209,6 +236,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         security,
         queues,
         schemas,
+        mirrors: Arc::default(),
     })
 }
 

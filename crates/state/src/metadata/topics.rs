@@ -169,6 +169,7 @@ impl Machine {
             changes.push(Change::TopicGone(id));
         }
         self.remove_queues_on(id);
+        self.forget_write_mode(id);
         Ok(Outcome::TopicDeleted)
     }
 

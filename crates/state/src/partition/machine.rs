@@ -9,7 +9,9 @@ use tidelog_types::{LogPosition, Offset, Term, Timestamp, batch};
 
 use super::epochs::Epochs;
 use super::producers::{BatchId, Limits, ProducerTable};
-use super::{Command, Compaction, Event, Outcome, Transactions};
+use super::{
+    Command, Compaction, Event, ModeCommand, Outcome, Transactions, WriteMode, WriteState,
+};
 use crate::DecodeError;
 use crate::queue;
 use crate::transaction::Ended;
@@ -37,6 +39,8 @@ pub struct Machine {
     pub(super) ended: Ended,
     /// Shared only briefly, because a change would copy all entries.
     pub(super) queues: Arc<queue::Tables>,
+    /// Shared with the leader's tasks, and copied when it changes.
+    pub(super) writes: Arc<WriteState>,
 }
 
 impl Default for Machine {
@@ -65,6 +69,7 @@ impl Machine {
             transactions: Arc::default(),
             ended: Ended::default(),
             queues: Arc::default(),
+            writes: Arc::default(),
         }
     }
 
@@ -147,6 +152,27 @@ impl Machine {
                 self.trim(self.queues.retained_from().map_or(*to, |retained| retained.min(*to)))
             }
         }
+    }
+
+    /// Applies the committed write mode command at `position`.
+    ///
+    /// # Panics
+    /// If the entry doesn't directly follow the last applied entry.
+    pub fn apply_mode_command(
+        &mut self,
+        position: LogPosition,
+        command: &ModeCommand,
+        append_time: Timestamp,
+    ) {
+        self.advance(position);
+        self.raise_time(append_time);
+        Arc::make_mut(&mut self.writes).apply(command, self.high_watermark);
+    }
+
+    /// Who may write to the partition.
+    #[must_use]
+    pub const fn write_state(&self) -> &Arc<WriteState> {
+        &self.writes
     }
 
     /// The progress of the partition's queues.
@@ -272,6 +298,9 @@ impl Machine {
             self.high_watermark = base_offset.plus(u64::from(batch.count));
             let kind = kinds.get(index).copied().unwrap_or(BatchKind::Plain);
             self.track(batch, kind, base_offset, append_time);
+            if batch.is_gap() && self.writes.is_mirrored_at(base_offset) {
+                Arc::make_mut(&mut self.writes).gaps.push(base_offset..self.high_watermark);
+            }
             base_offsets.push(base_offset);
         }
         self.ordinal_next += 1;
@@ -285,6 +314,9 @@ impl Machine {
             let marker = Marker::new(producer, number, result);
             self.end_transaction(&marker, offset, now);
             self.ended.record(&marker);
+            if self.writes.mode == WriteMode::ReadOnly {
+                Arc::make_mut(&mut self.writes).settled_at = self.high_watermark;
+            }
             return self.producers.end_transaction(producer, now);
         }
         if let Some(batch_id) = BatchId::of(batch) {

@@ -76,6 +76,7 @@ mod test_batch;
 mod time_guard;
 mod transaction_gate;
 mod transactions;
+mod write_mode;
 
 pub use aborted::{ABORTED_INDEX_MAX, AbortedIndex};
 pub use command::Command;
@@ -91,6 +92,7 @@ pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use time_guard::{CLOCK_STEP_MS_MAX, ClockJump};
 pub use transaction_gate::OPEN_TRANSACTIONS_MAX;
 pub use transactions::{OpenTransaction, Transactions};
+pub use write_mode::{MIRROR_OFFSET_MAX, ModeCommand, SourceCheckpoint, WriteMode, WriteState};
 
 #[allow(deprecated, reason = "keeps the old paths working")]
 pub use crate::deprecated::{Answer, BatchAnswer};

@@ -25,6 +25,9 @@
 //! all lanes    see `queue/table.rs`
 //! ```
 //!
+//! A partition whose write mode was ever set has version 7: a snapshot of an earlier version with its
+//! length in front, followed by the state of `write_mode.rs`.
+//!
 //! Writing the lowest possible version lets older builds read the snapshots during an upgrade.
 
 use std::sync::Arc;
@@ -34,14 +37,16 @@ use tidelog_types::{Offset, ProducerEpoch, ProducerId, Term, Timestamp, canary};
 use super::epochs::Epochs;
 use super::producers::{BATCHES_REMEMBERED, BatchMetadata, Limits, Producer, ProducerTable};
 use super::stable_times::StableTimes;
-use super::{Compaction, Machine, Mature, Transactions};
+use super::{Compaction, Machine, Mature, Transactions, WriteState};
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 use crate::queue::Tables;
 use crate::transaction::Ended;
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 6;
+pub const VERSION: u8 = 7;
+/// The version written for a partition whose write mode was never set.
+const VERSION_WITHOUT_MODE: u8 = 6;
 
 /// The version written for a partition that has never had a queue with priorities or a byte limit.
 const VERSION_WITHOUT_LANES: u8 = 5;
@@ -60,8 +65,30 @@ const VERSION_WITHOUT_TRANSACTIONS: u8 = 2;
 const VERSION_WITHOUT_COMPACTION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
+    let base = encode_without_mode(machine);
+    if *machine.writes == WriteState::default() {
+        return base;
+    }
+    let mut writer = Writer::new(VERSION);
+    writer.blob(&base);
+    machine.writes.write(&mut writer);
+    writer.finish()
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
+    let reader = Reader::new("partition snapshot", VERSION, bytes)?;
+    if reader.version() <= VERSION_WITHOUT_MODE {
+        return decode_without_mode(bytes);
+    }
+    reader.read_all(|reader| {
+        let base = decode_without_mode(reader.blob()?)?;
+        Ok(Machine { writes: Arc::new(WriteState::read(reader)?), ..base })
+    })
+}
+
+fn encode_without_mode(machine: &Machine) -> Vec<u8> {
     let version = if machine.queues.has_lanes() {
-        VERSION
+        VERSION_WITHOUT_MODE
     } else if machine.queues.has_histories() {
         VERSION_WITHOUT_LANES
     } else if *machine.queues != Tables::default() {
@@ -114,8 +141,8 @@ pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     writer.finish()
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
-    let mut reader = Reader::new("partition snapshot", VERSION, bytes)?;
+fn decode_without_mode(bytes: &[u8]) -> Result<Machine, DecodeError> {
+    let mut reader = Reader::new("partition snapshot", VERSION_WITHOUT_MODE, bytes)?;
     let applied = reader.option(Reader::position)?;
     let log_start = Offset(reader.u64()?);
     let high_watermark = Offset(reader.u64()?);
@@ -165,6 +192,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         transactions: Arc::new(transactions),
         ended,
         queues: Arc::new(queues),
+        writes: Arc::default(),
     })
 }
 

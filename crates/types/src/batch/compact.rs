@@ -87,7 +87,7 @@ pub fn retain(
     Ok(Some(out.freeze()))
 }
 
-fn block<'a>(
+pub(super) fn block<'a>(
     view: &BatchView<'a>,
     decompressed: &'a mut Vec<u8>,
     decompressed_bytes_max: usize,

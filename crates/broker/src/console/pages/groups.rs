@@ -84,7 +84,7 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
     let rows = positions.iter().zip(found.as_chunks().0).map(|(((topic, partition), position), [start, end, next])| {
         let log = start.as_ref().ok().zip(end.as_ref().ok());
         let lag = log.zip(position.committed).map(|((start, end), committed)| {
-            (end.records_end.unwrap_or(end.offset) - committed.max(start.offset)).max(0)
+            end.records_from(committed.max(start.offset)).cast_signed()
         });
         let age = next.as_ref().ok().filter(|it| it.time_ms >= 0 && lag > Some(0)).map(|it| now.0 - it.time_ms);
         json!({

@@ -3,6 +3,7 @@
 pub(super) mod causes;
 pub(super) mod groups;
 pub(super) mod keys;
+pub(super) mod mirrors;
 pub(super) mod operations;
 pub(super) mod overview;
 pub(super) mod produce;

@@ -46,6 +46,7 @@ pub(in crate::console) fn health_json(health: &ClusterHealthResponse) -> Value {
         advice
             .chain(&health.warnings)
             .chain(&health.queue_warnings)
+            .chain(&health.mirror_warnings)
             .chain(&health.placement_warnings),
     );
     json!({"status": status, "summary": health.summary, "warnings": warnings})

@@ -8,8 +8,12 @@ use prost::Message;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::Record;
 
+use tidelog_proto::v1::Isolation;
+use tidelog_types::Offset;
+
 use super::read_decoded;
 use crate::console::call::PAGE_ROWS;
+use crate::console::offsets;
 use crate::console::offsets::Ranges;
 
 /// How many partitions are read at once.
@@ -135,6 +139,11 @@ impl Source {
                 }
             }
             let is_sparse = (found.len() as i64) * 4 < width;
+            let start = if found.is_empty() {
+                before_gap(session, topic, partition, start).await?.max(self.unread.start)
+            } else {
+                start
+            };
             self.rows.extend(found.into_iter().rev());
             self.unread.end = start;
             let affordable =
@@ -144,6 +153,20 @@ impl Source {
         }
         Ok(())
     }
+}
+
+/// Moves `end` back across a mirror's gap, which can be far too wide to search.
+async fn before_gap(
+    session: &Session,
+    topic: &str,
+    partition: u32,
+    end: i64,
+) -> Result<i64, Error> {
+    let latest =
+        offsets::look_up(session, [(topic, partition, offsets::END)], Isolation::ReadCommitted)
+            .await?;
+    let gaps = latest.iter().flatten().next().map(|latest| latest.to_gaps()).unwrap_or_default();
+    Ok(Offset::from_wire(end).map_or(end, |end| gaps.records_end(end).to_wire()))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use tidelog_types::TopicName;
 
+use crate::commands::topic::key_hash::Partitioner;
 use crate::terminal::Codec;
 
 /// Arguments of `topic export`.
@@ -63,4 +64,37 @@ pub(crate) struct ImportArgs {
     /// Import even if a schema id in the records means another schema in this cluster
     #[arg(long)]
     pub(super) ignore_schemas: bool,
+}
+
+/// Arguments of `topic copy`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The source becomes read-only, and stays so. Each committed record goes to its \
+    key's new partition, in order, with its timestamp and headers. The copy is read back and verified. \
+    A group that has read everything starts at the end of the copy."
+)]
+pub(crate) struct CopyArgs {
+    /// Topic to copy
+    pub(super) source: TopicName,
+    /// Name of the new topic
+    pub(super) target: TopicName,
+    /// Number of partitions of the new topic
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) partitions: u32,
+    /// Hash that places the keys [default: the one that has placed them in the source]
+    #[arg(long, value_name = "HASH")]
+    pub(super) partitioner: Option<Partitioner>,
+    /// Compression codec for the new batches
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "lz4")]
+    pub(super) compression: Codec,
+    /// Copy even if a group or a queue has unread records, or a group is running. Groups with unread
+    /// records start at the beginning of the copy
+    #[arg(long)]
+    pub(super) force: bool,
+    /// Resume an interrupted copy
+    #[arg(long)]
+    pub(super) resume: bool,
+    /// Run the checks, and change nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
 }

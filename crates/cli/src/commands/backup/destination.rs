@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tidelog_client::admin::{NewTopic, OffsetAt};
-use tidelog_client::{Error, ErrorCode};
+use tidelog_client::{Client, Error, ErrorCode};
 use tidelog_types::TopicName;
 use tidelog_types::partitioner::KEY_HASH_CONFIG;
 use tidelog_types::queue::PROTECTION_CONFIG;
@@ -127,14 +127,22 @@ pub(super) fn not_resumable(name: &TopicName, why: &str) -> Failure {
 /// Creates the topic with temporary config overrides, which let it accept and retain every record
 /// of the backup until the import is complete.
 pub(super) async fn create(import: &Import<'_>) -> Result<(), Failure> {
-    let Import { client, topic: name, .. } = *import;
+    create_lenient(import.client, import.topic, new_topic(import), &import.contents.head.configs)
+        .await
+}
+
+/// Creates the topic `new`, whose own configs are `configs`, so that it takes and keeps any record.
+pub(super) async fn create_lenient(
+    client: &Client,
+    name: &TopicName,
+    new: NewTopic,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
     // If the broker is too old to report its default configs, continue without them. Such a broker
     // does not limit record timestamps, so there is no limit to override.
     let defaults = client.admin().topic_defaults().await.unwrap_or_default();
-    let is_set = |key: &str| {
-        import.contents.head.configs.contains_key(key) || defaults.iter().any(|it| it.name == key)
-    };
-    let new = overrides(is_set).fold(new_topic(import), |new, (key, value)| new.config(key, value));
+    let is_set = |key: &str| configs.contains_key(key) || defaults.iter().any(|it| it.name == key);
+    let new = overrides(is_set).fold(new, |new, (key, value)| new.config(key, value));
     for (_, created) in client.admin().create_topics([new]).await? {
         let advice = format!(
             "check whether the topic exists before retrying: tidelog topic describe {name}"
@@ -157,8 +165,16 @@ pub(super) async fn prepare_for_queues(import: &Import<'_>) -> Result<(), Failur
 
 /// Replaces the temporary overrides with the configs from the file.
 pub(super) async fn complete(import: &Import<'_>) -> Result<(), Failure> {
-    let Import { client, contents, topic: name, .. } = *import;
-    let configs = accepted(&contents.head.configs);
+    restore_configs(import.client, import.topic, &import.contents.head.configs).await
+}
+
+/// Undoes the overrides of [`create_lenient`].
+pub(super) async fn restore_configs(
+    client: &Client,
+    name: &TopicName,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
+    let configs = accepted(configs);
     let own = |key: &str| configs.get(key).cloned();
     let mut current = Vec::new();
     for (_, described) in client.admin().describe_topics([name.clone()]).await? {
@@ -191,7 +207,7 @@ fn new_topic(import: &Import<'_>) -> NewTopic {
 /// release used the minimum in that case.
 ///
 /// An upgrade also leaves `queue.protection` on a compacted topic, which brokers refuse for a new one.
-fn accepted(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+pub(super) fn accepted(configs: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     const MAX: &str = "max.compaction.lag.ms";
     let lag = |key: &str| configs.get(key)?.parse::<u64>().ok();
     let mut accepted = configs.clone();

@@ -27,17 +27,9 @@ pub(super) struct Moved {
 
 /// Fetches every group's committed offsets for `topic`, ordered by group and partition.
 pub(super) async fn committed(client: &Client, topic: &TopicName) -> Result<Vec<Commit>, Failure> {
-    let admin = client.admin();
     let mut commits = Vec::new();
-    for group in admin.list_groups().await? {
-        let info = match admin.describe_group(group.group.as_str()).await {
-            Ok(info) => info,
-            // The group was deleted after it was listed.
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => continue,
-            Err(error) => return Err(error.into()),
-        };
-        let of_topic = info.partitions.into_iter().filter(|at| at.partition.topic == *topic);
-        commits.extend(of_topic.filter_map(|at| {
+    for group in groups_of(client, topic).await? {
+        commits.extend(group.partitions.into_iter().filter_map(|at| {
             let committed = at.committed?;
             Some(Commit {
                 group: group.group.to_string(),
@@ -48,6 +40,26 @@ pub(super) async fn committed(client: &Client, topic: &TopicName) -> Result<Vec<
         }));
     }
     Ok(commits)
+}
+
+/// The groups that read a topic, each with only that topic's partitions.
+pub(crate) async fn groups_of(
+    client: &Client,
+    topic: &TopicName,
+) -> Result<Vec<GroupDescription>, Failure> {
+    let admin = client.admin();
+    let mut groups = Vec::new();
+    for group in admin.list_groups().await? {
+        let mut info = match admin.describe_group(group.group.as_str()).await {
+            Ok(info) => info,
+            // The group was deleted after it was listed.
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => continue,
+            Err(error) => return Err(error.into()),
+        };
+        info.partitions.retain(|at| at.partition.topic == *topic);
+        groups.extend((!info.partitions.is_empty()).then_some(info));
+    }
+    Ok(groups)
 }
 
 /// Translates committed offsets for the imported topic, whose partitions start at offset 0.

@@ -5,6 +5,7 @@
 //! - `import` verifies the file (`source`, `contents`), creates the topic (`destination`), produces
 //!   the records (`restore`) and commits the consumer groups' offsets (`groups`).
 //! - `queues` and `schemas` hold both directions for the topic's queues and its records' schema ids.
+//! - `copy` is `tidelog topic copy`, which writes and verifies a topic the same way, from another topic.
 //! - `sums` computes per-partition checksums, both for a file and for a topic (`stored`).
 //!
 //! A partial backup is never used. An export gives the file its final name only after syncing it
@@ -12,6 +13,7 @@
 
 mod args;
 mod contents;
+mod copy;
 mod destination;
 mod export;
 mod format;
@@ -30,9 +32,11 @@ mod sums;
 mod target;
 mod writer;
 
-pub(crate) use args::{ExportArgs, ImportArgs};
+pub(crate) use args::{CopyArgs, ExportArgs, ImportArgs};
+pub(crate) use copy::{run as copy, save_records};
 pub(crate) use export::run as export;
 pub(crate) use format::VERSION;
+pub(crate) use groups::groups_of;
 pub(crate) use import::run as import;
 pub use reader::Damage;
 

@@ -7,7 +7,7 @@ use tidelog_broker::positions::To;
 use tidelog_types::TopicName;
 
 use super::config_value::normalize;
-use crate::commands::backup::{ExportArgs, ImportArgs};
+use crate::commands::backup::{CopyArgs, ExportArgs, ImportArgs};
 use crate::terminal::parse_duration;
 
 /// Create, list, describe, configure and delete topics.
@@ -25,6 +25,10 @@ pub(crate) enum TopicCommand {
     Delete(DeleteArgs),
     /// Add partitions to a topic
     AddPartitions(AddPartitionsArgs),
+    /// Copy a topic to a new one with any number of partitions, keeping each key's order
+    Copy(CopyArgs),
+    /// Make a topic read-only, or writable again
+    Mode(ModeArgs),
     /// Change the number of replicas of every partition of a topic
     SetReplicationFactor(SetReplicationFactorArgs),
     /// Delete the oldest records of a topic
@@ -96,6 +100,25 @@ pub(crate) struct AddPartitionsArgs {
     /// New total number of partitions, including the existing ones
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) total: u32,
+    /// Show how many recent keys would move and which groups are affected, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// Arguments of `topic mode`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "A read-only topic refuses all producers. Its retention and compaction pause."
+)]
+pub(crate) struct ModeArgs {
+    /// Name of the topic
+    pub(crate) topic: TopicName,
+    /// Refuse all writes, and wait for open transactions to end
+    #[arg(long, required_unless_present = "writable")]
+    pub(crate) read_only: bool,
+    /// Accept writes again
+    #[arg(long, conflicts_with = "read_only")]
+    writable: bool,
 }
 
 /// Arguments of `topic set-replication-factor`.

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tidelog_client::admin::{
-    Admin, BrokerDescription, ConfigEntry, ConfigSource, OffsetAt, PartitionDescription,
-    TopicDescription,
+    Admin, BrokerDescription, ConfigEntry, ConfigSource, ListedOffset, OffsetAt,
+    PartitionDescription, TopicDescription,
 };
 use tidelog_client::{BrokerId, Client};
-use tidelog_types::{Offset, PartitionId, TopicName, TopicPartition};
+use tidelog_types::{Gaps, PartitionId, TopicName, TopicPartition};
 use tokio::time::timeout;
 
 use super::view::{ConfigView, PartitionView, TopicView};
@@ -76,8 +76,9 @@ pub(crate) async fn describe_with_offsets(
             let is_out = |id: &u32| out.contains(&(*id, name.clone()));
             partition.out_of_service = partition.replicas.iter().copied().filter(is_out).collect();
             partition.live_replicas.retain(|id| !is_out(id));
-            partition.log_start = earliest.get(&name).map(|offset| offset.0);
-            partition.high_watermark = latest.get(&name).map(|offset| offset.0);
+            partition.log_start = earliest.get(&name).map(|listed| listed.offset.0);
+            partition.gaps = latest.get(&name).map(|listed| listed.gaps).unwrap_or_default();
+            partition.high_watermark = latest.get(&name).map(|listed| listed.offset.0);
         }
     }
     Ok(described)
@@ -88,7 +89,7 @@ async fn offsets(
     admin: &Admin,
     by_leader: &BTreeMap<u32, Vec<TopicPartition>>,
     at: OffsetAt,
-) -> BTreeMap<TopicPartition, Offset> {
+) -> BTreeMap<TopicPartition, ListedOffset> {
     let ask = |partitions: &Vec<TopicPartition>| {
         let items: Vec<_> = partitions.iter().map(|partition| (partition.clone(), at)).collect();
         timeout(OFFSETS_TIMEOUT, admin.list_offsets(items))
@@ -96,7 +97,7 @@ async fn offsets(
     // Ignore errors and timeouts. The affected partitions are shown without offsets, and the user
     // can find the cause with `cluster health`.
     let responses = join_all(by_leader.values().map(ask)).await.into_iter().flatten().flatten();
-    responses.filter_map(|(name, listed)| Some((name, listed.ok()?.offset))).collect()
+    responses.filter_map(|(name, listed)| Some((name, listed.ok()?))).collect()
 }
 
 /// Returns the replicas that live brokers have taken out of service because of corruption or a disk
@@ -147,6 +148,7 @@ impl From<PartitionDescription> for PartitionView {
             leaving: ids(partition.leaving_replicas),
             log_start: None,
             high_watermark: None,
+            gaps: Gaps::default(),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! `tidelog topic`: creates, lists, describes, configures and deletes topics. Export and import are
-//! in the `backup` module.
+//! `tidelog topic`: creates, lists, describes, configures and deletes topics. Export, import and
+//! copy are in the `backup` module.
 
 mod add_partitions;
 mod args;
@@ -9,8 +9,10 @@ mod create;
 mod defaults;
 mod delete;
 mod describe;
+pub(crate) mod key_hash;
 mod list;
 mod load;
+pub(crate) mod mode;
 mod planned_move;
 mod replication_factor;
 mod trim;
@@ -38,6 +40,8 @@ pub(crate) fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, 
         TopicCommand::SetReplicationFactor(args) => {
             block_on(replication_factor::run(globals, &args))
         }
+        TopicCommand::Copy(args) => block_on(backup::copy(globals, &args)),
+        TopicCommand::Mode(args) => block_on(mode::run(globals, &args)),
         TopicCommand::Trim(args) => block_on(trim::run(globals, &args)),
         TopicCommand::Config(args) => block_on(config::run(globals, &args)),
         TopicCommand::Defaults(args) => block_on(defaults::run(globals, &args)),

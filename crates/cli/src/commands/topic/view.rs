@@ -1,7 +1,7 @@
 //! The JSON and table output for topics.
 
 use serde::Serialize;
-use tidelog_types::Timestamp;
+use tidelog_types::{Gaps, Offset, Timestamp};
 
 use super::config_value::has_no_effect;
 use crate::terminal::{Column, Page, Zone, ids, or_dash, plural};
@@ -32,6 +32,8 @@ pub(crate) struct PartitionView {
     pub(crate) leaving: Vec<u32>,
     pub(crate) log_start: Option<u64>,
     pub(crate) high_watermark: Option<u64>,
+    #[serde(skip)]
+    pub(crate) gaps: Gaps,
 }
 
 /// An effective config value and where it was set.
@@ -117,7 +119,7 @@ impl PartitionView {
     }
 
     fn records(&self) -> Option<u64> {
-        Some(self.high_watermark?.saturating_sub(self.log_start?))
+        Some(self.gaps.records_in(Offset(self.log_start?)..Offset(self.high_watermark?)))
     }
 
     fn cells(&self) -> Vec<String> {
@@ -183,6 +185,7 @@ mod tests {
             leaving: Vec::new(),
             log_start: Some(5),
             high_watermark: None,
+            gaps: Gaps::default(),
         };
         assert!(partition.is_under_replicated());
         assert_eq!(partition.cells(), ["0", "-", "-", "1,2,3", "2", "5", "-", "-"]);

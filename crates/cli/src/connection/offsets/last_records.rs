@@ -10,15 +10,15 @@ use std::ops::Range;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tidelog_client::admin::OffsetAt;
 use tidelog_client::{Client, Position, Until};
-use tidelog_types::{Offset, TopicPartition};
+use tidelog_types::{Gaps, Offset, TopicPartition};
 
-use super::{compacted_topics, list};
+use super::{compacted_topics, list, look_up};
 use crate::terminal::Failure;
 
 /// The largest N for which the last N records are found by reading the log, whatever the topic.
 ///
 /// That search reads the records an extra time, so for a larger N it is used only on compacted
-/// topics. In other topics, the last N offsets are taken to be the last N records. They can hold
+/// topics and mirrors. Elsewhere, the last N offsets are taken to be the last N records. They can hold
 /// fewer records if the topic was compacted in the past.
 const ALWAYS_SEARCH_MAX: u64 = 10_000;
 
@@ -33,16 +33,16 @@ pub(crate) async fn last_records(
     count: u64,
 ) -> Result<Vec<Range<Offset>>, Failure> {
     let starts = list(client, partitions, OffsetAt::Earliest).await?;
-    let ends = list(client, partitions, OffsetAt::Latest).await?;
+    let ends = look_up(client, partitions, OffsetAt::Latest).await?;
     let topics = partitions.iter().map(|partition| partition.topic.clone()).collect();
     let searched = &match count <= ALWAYS_SEARCH_MAX {
         true => topics,
         false => compacted_topics(&client.admin(), topics).await?,
     };
-    let logs = starts.into_iter().zip(ends).map(|(start, end)| start..end);
-    let ranges = partitions.iter().zip(logs).map(|(partition, log)| async move {
-        let start = match searched.contains(&partition.topic) {
-            true => search(client, partition, log.clone(), count).await?,
+    let logs = starts.into_iter().zip(ends).map(|(start, end)| (start..end.offset, end.gaps));
+    let ranges = partitions.iter().zip(logs).map(|(partition, (log, gaps))| async move {
+        let start = match searched.contains(&partition.topic) || gaps != Gaps::default() {
+            true => search(client, partition, log.clone(), gaps, count).await?,
             false => last_offsets(&log, count),
         };
         Ok(start..log.end)
@@ -56,10 +56,12 @@ async fn search(
     client: &Client,
     partition: &TopicPartition,
     mut log: Range<Offset>,
+    gaps: Gaps,
     count: u64,
 ) -> Result<Offset, Failure> {
     let (mut missing, mut window) = (count, count);
     while missing > 0 {
+        log.end = gaps.records_end(log.end).max(log.start);
         if log.end.0.saturating_sub(log.start.0) <= missing {
             return Ok(log.start);
         }

@@ -4,7 +4,7 @@ mod compacted;
 mod last_records;
 
 use tidelog_client::Client;
-use tidelog_client::admin::OffsetAt;
+use tidelog_client::admin::{ListedOffset, OffsetAt};
 use tidelog_types::{Offset, TopicPartition};
 
 pub(crate) use compacted::compacted_topics;
@@ -22,13 +22,22 @@ pub(crate) async fn list(
     partitions: &[TopicPartition],
     at: OffsetAt,
 ) -> Result<Vec<Offset>, Failure> {
+    Ok(look_up(client, partitions, at).await?.iter().map(|listed| listed.offset).collect())
+}
+
+/// Like [`list`], with everything that the brokers report.
+pub(crate) async fn look_up(
+    client: &Client,
+    partitions: &[TopicPartition],
+    at: OffsetAt,
+) -> Result<Vec<ListedOffset>, Failure> {
     let items = partitions.iter().map(|partition| (partition.clone(), at));
     let mut offsets = Vec::with_capacity(partitions.len());
     for (partition, listed) in client.admin().list_offsets(items).await {
         let listed = listed.map_err(|error| {
             Failure::from(error).at(|message| format!("offsets of {partition}: {message}"))
         })?;
-        offsets.push(listed.offset);
+        offsets.push(listed);
     }
     Ok(offsets)
 }

@@ -146,6 +146,7 @@ impl LogService for Broker {
                     };
                     let (offset, leader_epoch) = (offset as i64, partition.epoch);
                     Listed::Found(v1::ListedOffset {
+                        gaps: Vec::new(),
                         offset,
                         time_ms,
                         leader_epoch,

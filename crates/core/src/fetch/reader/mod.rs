@@ -346,7 +346,8 @@ impl Reader {
             return Ok(None);
         }
         self.session.charge(QuotaKey::FetchRate, bytes);
-        self.advance(next, fetched.batches.len(), next.0.saturating_sub(offset.0), bytes);
+        let records = self.log.partition.write_state().gaps.records_in(offset..next);
+        self.advance(next, fetched.batches.len(), records, bytes);
         Ok(Some(fetched))
     }
 
@@ -441,6 +442,9 @@ impl Reader {
         counters.fetch_batches.add(batches as u64);
         counters.fetch_records.add(records);
         counters.fetch_bytes.add(bytes as u64);
+        if self.follower_in.is_some() {
+            counters.follower_fetch_bytes.add(bytes as u64);
+        }
         self.replica.traffic.fetched_bytes.add(bytes as u64);
         self.next = next;
     }

@@ -12,7 +12,7 @@ use tidelog_proto::v1::{
     ListOffsetsItem, ListOffsetsRequest, ListOffsetsResult, ListedOffset, OffsetBound, OffsetSpec,
 };
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{GroupName, NodeId, Offset, RaftGroupId, Timestamp};
+use tidelog_types::{Gaps, GroupName, NodeId, Offset, RaftGroupId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -143,6 +143,7 @@ struct Position {
     committed: Offset,
     /// The range from log start to high watermark. `None` if the leader did not respond.
     retained: Option<Range<Offset>>,
+    gaps: Gaps,
     /// When the record at `committed` was appended, if that is known.
     appended: Option<Timestamp>,
 }
@@ -154,7 +155,7 @@ impl Position {
 
     fn records(&self) -> Option<u64> {
         let retained = self.retained.as_ref()?;
-        Some(retained.end.0.saturating_sub(self.committed.max(retained.start).0))
+        Some(self.gaps.records_in(self.committed.max(retained.start)..retained.end))
     }
 
     /// Whether the broker still has to look up when the group's next record was appended, to report
@@ -237,6 +238,7 @@ async fn committed_positions(
                     partition,
                     committed: committed.offset,
                     retained: None,
+                    gaps: Gaps::default(),
                     appended: asked
                         .and_then(|(at, time)| (*at == committed.offset).then_some(*time)),
                 });
@@ -265,10 +267,12 @@ async fn fetch_bounds(
         let mut found = list(core, cluster, leader, items.collect()).await.into_iter();
         // Markers and aborted records at the end of the log are no lag.
         let offset = |at: ListedOffset| Offset::from_wire(at.records_end.unwrap_or(at.offset));
-        let mut next = || found.next().flatten().and_then(offset);
+        let mut next = || found.next().flatten();
         for position in positions {
             let (start, end) = (next(), next());
-            position.retained = start.zip(end).map(|(start, end)| start..end);
+            position.gaps = end.as_ref().map(ListedOffset::to_gaps).unwrap_or_default();
+            position.retained =
+                start.and_then(offset).zip(end.and_then(offset)).map(|(start, end)| start..end);
         }
     }
 }

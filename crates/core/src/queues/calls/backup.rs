@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 use tidelog_proto::v1;
 use tidelog_proto::v1::dispatch_request::Operation;
+use tidelog_state::metadata::QueueChange;
 use tidelog_state::queue::{ENTRIES_PER_QUEUE_MAX, SHARE_NAMESPACE_PREFIX};
 use tidelog_types::{ErrorCode, FeatureLevel};
 
@@ -14,7 +15,8 @@ use super::{Access, NewQueue, QueueHandle};
 use crate::auth::{self, Resource};
 use crate::cluster::rejected;
 use crate::queues::{
-    Binding, Destination, Exchange, Queue, QueueSettings, Start, exchange_resource,
+    Binding, Destination, Exchange, QualifiedName, Queue, QueueId, QueueSettings, Start,
+    exchange_resource,
 };
 use crate::request::{at_most, group_name};
 use crate::security::audit::changes::Change;
@@ -61,14 +63,9 @@ pub(crate) async fn import(
     let saved = SavedQueue::from_json(&request.definition)?;
     let checkpoint = request.checkpoint.unwrap_or_default();
     check_checkpoint(&checkpoint, &saved.settings())?;
-    let mut new = NewQueue::new(name, saved.settings());
-    new.topic = request.topic;
-    new.owned_its_topic = saved.owns_topic;
+
     // Until its progress is restored, the queue must not expire or evict records that it had finished.
-    (new.start, new.is_start_chosen) = (Start::Latest, true);
-    if let Some(id) = new.name.namespace.strip_prefix(SHARE_NAMESPACE_PREFIX) {
-        new.group = group_name(id)?;
-    }
+    let mut new = new_queue(name, request.topic, &saved, Start::Latest)?;
     let queues = session.queues();
     queues.authorize(Access::Work, &new.topic, new.group.as_str(), false)?;
     session.core.cluster()?.find_fresh(&new.topic, request.partition, "").await?;
@@ -78,11 +75,7 @@ pub(crate) async fn import(
         session.as_delegator().is_none_or(|caller| caller.user != delegator.user)
             && session.authorize_strictly(auth::Operation::Alter).is_ok()
     });
-    let handle = queues.declare(&new).await?;
-    if handle.topic() != new.topic {
-        let message = format!("queue {} already exists on another topic", new.name);
-        return Err(Error::new(ErrorCode::DuplicateResource, message));
-    }
+    let handle = declare_on_topic(session, &new).await?;
     if !checkpoint.lanes.is_empty() && !handle.queue().settings.has_same_lanes(&new.settings) {
         let message = format!("queue {} already exists with other priorities or limits", new.name);
         return Err(Error::new(ErrorCode::DuplicateResource, message));
@@ -95,6 +88,80 @@ pub(crate) async fn import(
     session.audited([change], restore).await?;
     restore_exchanges(&handle, &saved.exchanges).await?;
     Ok(v1::ImportQueueResponse {})
+}
+
+/// For a mirror: creates a queue, or gives it the settings and the bindings of `definition`.
+pub(crate) async fn follow_definition(
+    session: &Session,
+    name: &QualifiedName,
+    topic: &str,
+    definition: &str,
+) -> Result<QueueId, Error> {
+    let saved = SavedQueue::from_json(definition)?;
+    // A failover can come before the queue's progress, and must not skip records.
+    let mut new = new_queue(name.clone(), topic.to_owned(), &saved, Start::Earliest)?;
+    new.delegator = saved.delegator();
+    let handle = declare_on_topic(session, &new).await?;
+    let queue = handle.queue();
+    if queue.settings != new.settings || queue.delegator != new.delegator {
+        handle.configure(new.settings.clone()).await?;
+        let change = QueueChange::Redirect(queue.id, Box::new(new.settings), new.delegator);
+        handle.queues.change(change, Change::new("ConfigureQueue", "Queue", name, "")).await?;
+    }
+    restore_exchanges(&handle, &saved.exchanges).await?;
+    let machine = session.core.cluster()?.machine();
+    for (source, exchange) in Vec::from_iter(machine.queues().exchanges_in(&name.namespace)) {
+        let kept = saved.exchanges.iter().find(|saved| *saved.name == *source.name);
+        let kept = kept.map(|saved| saved.bindings(queue.id)).unwrap_or_default();
+        for binding in &exchange.bindings {
+            if binding.destination == Destination::Queue(queue.id) && !kept.contains(binding) {
+                handle.queues.unbind(source, binding.clone()).await?;
+            }
+        }
+    }
+    Ok(queue.id)
+}
+
+/// For a mirror: replaces a queue's progress in one partition.
+pub(crate) async fn follow_progress(
+    session: &Session,
+    name: &QualifiedName,
+    partition: u32,
+    checkpoint: &v1::QueueCheckpoint,
+) -> Result<(), Error> {
+    let handle = session.queues().open(name, Access::Work).await?;
+    check_checkpoint(checkpoint, &handle.queue().settings)?;
+    handle
+        .partition(partition)?
+        .call(Operation::Restore(checkpoint.encode_to_vec().into()))
+        .await
+        .map(drop)
+}
+
+fn new_queue(
+    name: QualifiedName,
+    topic: String,
+    saved: &SavedQueue,
+    start: Start,
+) -> Result<NewQueue, Error> {
+    let mut new = NewQueue::new(name, saved.settings());
+    new.topic = topic;
+    new.owned_its_topic = saved.owns_topic;
+    new.start = start;
+    new.is_start_chosen = true;
+    if let Some(id) = new.name.namespace.strip_prefix(SHARE_NAMESPACE_PREFIX) {
+        new.group = group_name(id)?;
+    }
+    Ok(new)
+}
+
+async fn declare_on_topic(session: &Session, new: &NewQueue) -> Result<QueueHandle, Error> {
+    let handle = session.queues().declare(new).await?;
+    if handle.topic() != new.topic {
+        let message = format!("queue {} already exists on another topic", new.name);
+        return Err(Error::new(ErrorCode::DuplicateResource, message));
+    }
+    Ok(handle)
 }
 
 fn require_level(session: &Session) -> Result<(), Error> {

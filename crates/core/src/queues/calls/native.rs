@@ -225,7 +225,7 @@ pub(super) fn settlements_of(
     settlements.into_iter().map(convert).collect()
 }
 
-pub(super) fn name_of(name: Option<v1::QueueName>) -> QualifiedName {
+pub(crate) fn name_of(name: Option<v1::QueueName>) -> QualifiedName {
     name.map(|it| QualifiedName::new(&it.namespace, &it.name)).unwrap_or_default()
 }
 

@@ -29,6 +29,8 @@ const TIMER_SLEEP_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct ActiveQueue {
+    /// Whether the topic is a mirror. The queue then delivers, expires and drops nothing.
+    pub(super) is_standby: bool,
     pub(super) backlog: Backlog,
     pub(super) records: Records,
     /// The record at the cursor, once it has been read.
@@ -85,6 +87,7 @@ impl ActiveQueue {
             backlog,
             head: None,
             tally: Tally::default(),
+            is_standby: false,
             is_inspected: false,
             waiters: VecDeque::new(),
             dying: Dying::default(),
@@ -223,6 +226,9 @@ impl ActiveQueue {
         });
         let waiter = self.waiters.iter().map(Waiter::wake_at).min();
         let consumers = self.consumers.wake_at();
+        if self.is_standby {
+            return waiter.into_iter().chain(consumers).min();
+        }
         let (dying, sorting) = (self.dying.wake_at(), self.sorting_wait_end());
         [self.resume_at, timer, waiter, consumers, dying, sorting, self.records.idle_at()]
             .into_iter()

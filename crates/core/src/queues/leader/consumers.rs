@@ -160,6 +160,12 @@ impl Consumers {
         }
     }
 
+    /// Forgets how long the queue has been unused. A mirror's queue is used at its source.
+    pub(super) fn restart_idle_time(&mut self) {
+        self.touch();
+        self.check_at = None;
+    }
+
     fn remove(&mut self, is_gone: impl Fn(&Attached) -> bool) {
         if self.attached.iter().any(&is_gone) {
             self.attached.retain(|consumer| !is_gone(consumer));

@@ -134,7 +134,11 @@ impl ActiveQueue {
             Some(table.history.replay.compacted_end).filter(|end| *end == compacted_end);
         let start = table.cursor.max(table.history.start.end).max(known_gaps.unwrap_or_default());
         if start < end && start < compacted_end {
-            self.backlog.count_drops(DropReason::Compacted, self.records.compacted_in(start..end));
+            let outside_gaps = cx.partition.write_state().gaps.records_in(start..end);
+            self.backlog.count_drops(
+                DropReason::Compacted,
+                self.records.compacted_in(start..end).min(outside_gaps),
+            );
         }
         self.backlog.skip_to(end);
     }

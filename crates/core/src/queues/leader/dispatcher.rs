@@ -138,7 +138,7 @@ impl Dispatcher {
             queue.run_round(&self.cx, &mut self.responses).await;
         }
         self.commit().await?;
-        for queue in self.queues.values_mut() {
+        for queue in self.queues.values_mut().filter(|queue| !queue.is_standby) {
             queue.consumers.delete_if_unused(&self.cx, &queue.backlog);
         }
         for response in std::mem::take(&mut self.responses) {
@@ -179,6 +179,10 @@ impl Dispatcher {
             let active = self.queues.get_mut(&queue.id).expect("the queue was just added");
             active.set_queue(Arc::clone(queue));
             active.backlog.set_retains(machine.protects(queue));
+            let is_standby = machine.mirrors().copying(queue.topic).is_some();
+            if std::mem::replace(&mut active.is_standby, is_standby) != is_standby {
+                active.consumers.restart_idle_time();
+            }
         }
         // A queue's id is the index of its creation, so a queue above this index may still exist.
         let applied = machine.applied().unwrap_or_default().index.0;
@@ -237,7 +241,9 @@ impl Dispatcher {
     async fn after_commit(&mut self) {
         let mut board = Vec::new();
         for queue in self.queues.values_mut() {
-            if let Some(letters) = queue.next_dead_letters(&self.cx).await {
+            if !queue.is_standby
+                && let Some(letters) = queue.next_dead_letters(&self.cx).await
+            {
                 self.dead_letters.spawn(letters.write(self.cx.clone()));
             }
             board.push(queue.report(&self.cx));

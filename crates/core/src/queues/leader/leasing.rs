@@ -75,6 +75,10 @@ impl ActiveQueue {
 
     /// Fires the timers, and serves the waiting workers.
     pub(super) async fn run_round(&mut self, cx: &Context, responses: &mut Vec<Response>) {
+        if self.is_standby {
+            self.consumers.expire();
+            return self.end_waits(cx, responses);
+        }
         let now = cx.core.now();
         let log_start = cx.partition.watermarks().progress.log_start;
         if log_start > self.backlog.table().cursor {

@@ -84,7 +84,7 @@ impl ActiveQueue {
     /// returns their number.
     pub(super) fn purge(&mut self, cx: &Context, boundary: Boundary) -> u64 {
         let end = boundary.end.min(cx.partition.watermarks().progress.high_watermark);
-        let unread = self.unread_below(end);
+        let unread = self.unread_below(cx, end);
         let purged = self.purge_undeliverable(end);
         let purged = purged + self.backlog.purge_before(Boundary::new(end, boundary.open), unread);
         self.forget_unread();

@@ -104,15 +104,15 @@ impl ActiveQueue {
         let end = cx.partition.watermarks().progress.high_watermark;
         let table = self.backlog.table();
         let doubtful: u64 = table.lanes.values().map(|lane| lane.doubtful).sum();
-        self.ready_min() + doubtful + self.tally.uncounted(table.cursor..end)
+        self.ready_min() + doubtful + self.tally.uncounted(cx, table.cursor..end)
     }
 
     /// An upper bound on the records between the cursor and `end` that no earlier purge has covered.
-    pub(super) fn unread_below(&self, end: Offset) -> u64 {
+    pub(super) fn unread_below(&self, cx: &Context, end: Offset) -> u64 {
         let table = self.backlog.table();
         let start = table.cursor.max(table.history.start.end);
         let counted = self.tally.ready + self.tally.delayed();
-        (counted + self.tally.uncounted(start..end)).min(end.0.saturating_sub(start.0))
+        (counted + self.tally.uncounted(cx, start..end)).min(end.0.saturating_sub(start.0))
     }
 
     /// Adds what the last round has committed to the broker's counters.

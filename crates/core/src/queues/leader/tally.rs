@@ -36,8 +36,9 @@ impl Tally {
     }
 
     /// The number of offsets in `unread` that were not looked at.
-    pub(super) fn uncounted(&self, unread: Range<Offset>) -> u64 {
-        let length = |start: Offset, end: Offset| end.0.saturating_sub(start.0);
+    pub(super) fn uncounted(&self, cx: &Context, unread: Range<Offset>) -> u64 {
+        let gaps = cx.partition.write_state().gaps;
+        let length = |start: Offset, end: Offset| gaps.records_in(start..end);
         let counted = length(self.range.start.max(unread.start), self.range.end.min(unread.end));
         length(unread.start, unread.end) - counted
     }

@@ -69,6 +69,13 @@ impl Session {
         pending.finish(|_| result.as_ref().err());
         result
     }
+
+    /// Records changes that a task of this broker has made without a client's request.
+    pub(crate) fn audit_own(&self, changes: Vec<Change>) {
+        if self.core.authorization() != AuthorizationMode::Off {
+            PendingChanges { session: self, changes }.finish(|_| None);
+        }
+    }
 }
 
 impl PendingChanges<'_> {

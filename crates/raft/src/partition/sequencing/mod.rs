@@ -5,6 +5,7 @@
 //! results. On a follower, it rejects every request.
 
 mod in_flight;
+pub(crate) mod mode_gate;
 mod openraft_calls;
 pub(crate) mod queue;
 pub(crate) mod requests;
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tidelog_log as log;
 use tidelog_state::partition::{
-    BatchOutcome, BatchResult, Decision, Outcome, Sequencer, Settlement, State,
+    BatchOutcome, BatchResult, Decision, ModeCommand, Outcome, Sequencer, Settlement, State,
 };
 use tidelog_types::batch::Info;
 use tidelog_types::{ErrorCode, Term, Timestamp};
@@ -27,6 +28,7 @@ use tokio::time::sleep;
 use tracing::{debug, error};
 
 use self::in_flight::{InFlight, Proposed};
+use self::mode_gate::{ModeGate, Verdict};
 use self::openraft_calls::{machine, propose};
 use self::queue::AppendQueue;
 use self::requests::{Append, AppendKind, Appended, ControlRequest, ProposeError, Reply};
@@ -64,6 +66,7 @@ pub(crate) struct SequencerTask {
     background: Arc<BackgroundThrottle>,
     appends: AppendQueue,
     controls: mpsc::Receiver<ControlRequest>,
+    mode: ModeGate,
     leadership: watch::Receiver<Leadership>,
     sequencer: Option<Sequencer>,
     steady_clock: SteadyClock,
@@ -99,6 +102,7 @@ impl SequencerTask {
         background: Arc<BackgroundThrottle>,
         appends: AppendQueue,
         controls: mpsc::Receiver<ControlRequest>,
+        mode: ModeGate,
     ) -> Self {
         let leadership = replica.leadership.clone();
         Self {
@@ -107,6 +111,7 @@ impl SequencerTask {
             background,
             appends,
             controls,
+            mode,
             leadership,
             sequencer: None,
             steady_clock: SteadyClock::default(),
@@ -293,11 +298,19 @@ impl SequencerTask {
     fn offer(&mut self, batch: Bytes, info: Info, kind: AppendKind, reply: Reply) {
         let now = self.steady_clock.read(self.clock.now());
         let sequencer = self.sequencer.as_mut().expect("checked by the caller");
-        let decision = match kind {
-            AppendKind::Plain => sequencer.offer(&info, now),
-            AppendKind::At(base_offset) => sequencer.offer_at(&info, base_offset, now),
-            AppendKind::Transactional(number) => sequencer.offer_transactional(&info, number, now),
-            AppendKind::Marker(marker) => sequencer.offer_marker(&marker),
+        let decision = match self.mode.check(kind) {
+            Verdict::Later => Decision::Hold,
+            Verdict::Refused => sequencer.refuse(&info, ErrorCode::PolicyViolation),
+            Verdict::Allowed => match kind {
+                AppendKind::Plain => sequencer.offer(&info, now),
+                AppendKind::At(base_offset) | AppendKind::Mirrored { base_offset, .. } => {
+                    sequencer.offer_at(&info, base_offset, now)
+                }
+                AppendKind::Transactional(number) => {
+                    sequencer.offer_transactional(&info, number, now)
+                }
+                AppendKind::Marker(marker) => sequencer.offer_marker(&marker),
+            },
         };
         let answer = match decision {
             Decision::Append { ticket } => {
@@ -319,7 +332,8 @@ impl SequencerTask {
             Decision::Reject(
                 code @ (ErrorCode::ResourceExhausted
                 | ErrorCode::InvalidTxnState
-                | ErrorCode::ConditionFailed),
+                | ErrorCode::ConditionFailed
+                | ErrorCode::PolicyViolation),
             ) => Err(ProposeError::Rejected(code)),
             Decision::Reject(code) => Err(match sequencer.expected(info.producer_id) {
                 // A marker has fenced the producer, so its sequence number no longer matters.
@@ -371,6 +385,7 @@ impl SequencerTask {
     async fn command(&mut self, body: Bytes, reply: oneshot::Sender<Result<(), ProposeError>>) {
         let now = self.clock.now();
         let Some(sequencer) = &mut self.sequencer else { return };
+        let mode_change = ModeCommand::is_encoded_in(&body).then(|| self.mode.begin_change());
         let append_time = sequencer.stamp(now);
         let term = sequencer.term();
         let outcome = propose(&self.replica, Proposal::Command { append_time, body }, term).await;
@@ -382,6 +397,7 @@ impl SequencerTask {
                 Settlement::Applied(_) => Ok(()),
                 Settlement::Lost => Err(ProposeError::Unknown),
             };
+            drop(mode_change);
             // Ignore a failure to send the reply: the caller may have stopped waiting.
             let _ = reply.send(answer);
         });

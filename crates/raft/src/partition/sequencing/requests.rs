@@ -99,6 +99,11 @@ pub(crate) enum AppendKind {
     /// Records of a transaction, with its number if the coordinator was asked for it.
     Transactional(Option<TransactionNumber>),
     Marker(Marker),
+    /// A mirror's batch, which must start at this offset, under this revision of the write mode.
+    Mirrored {
+        base_offset: Offset,
+        revision: u64,
+    },
 }
 
 /// A request other than an append, such as a command to replicate. It has priority over queued

@@ -42,6 +42,24 @@ pub(in crate::metadata) fn read_tables(
     if is_valid { Ok(tables) } else { Err(reader.malformed()) }
 }
 
+impl SecurityTables {
+    /// Encodes the users, tokens and quotas for a mirror in another cluster.
+    #[must_use]
+    pub fn encode_without_acls(&self) -> Vec<u8> {
+        let mut writer = Writer::new(1);
+        write_tables(&mut writer, &Self { acls: Default::default(), ..self.clone() });
+        writer.finish()
+    }
+
+    /// The inverse of [`SecurityTables::encode_without_acls`].
+    ///
+    /// # Errors
+    /// If the bytes are malformed or have a newer format version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        Reader::new("list of users", 1, bytes)?.read_all(read_tables)
+    }
+}
+
 fn as_changes(tables: &SecurityTables) -> Vec<SecurityChange> {
     let mut changes = Vec::new();
     for (name, user) in tables.users() {

@@ -4,6 +4,7 @@ mod administration;
 mod clients;
 mod connections;
 mod events;
+mod mirrors;
 mod queues;
 mod records;
 
@@ -25,6 +26,7 @@ pub(super) fn rows() -> impl Iterator<Item = Row> {
         administration::rows(),
         queues::rows(),
         events::rows(),
+        mirrors::rows(),
         clients::rows(),
     ]
     .into_iter()

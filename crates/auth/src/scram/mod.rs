@@ -1,4 +1,4 @@
-//! The server's side of SCRAM (RFC 5802), without channel binding.
+//! SCRAM (RFC 5802), without channel binding. This is the server's side, and [`Client`] the other.
 //!
 //! ```text
 //! client: n,,n=USER,r=CLIENT_NONCE
@@ -9,6 +9,8 @@
 //!
 //! As in Kafka, names and passwords are UTF-8 and are not normalized with SASLprep.
 
+mod client;
+
 use std::num::NonZeroU32;
 
 use base64::Engine;
@@ -17,6 +19,7 @@ use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq;
 use tidelog_types::user::{ScramMechanism, ScramVerifier};
 
+pub use self::client::{Client, Proof};
 use crate::Rejected;
 
 /// The number of PBKDF2 iterations for a password that a broker hashes itself.
@@ -36,14 +39,24 @@ pub fn derive(
     salt: Vec<u8>,
     iterations: u32,
 ) -> ScramVerifier {
+    let salted = salt_password(mechanism, password, &salt, iterations);
+    from_salted_password(mechanism, &salted, salt, iterations)
+}
+
+fn salt_password(
+    mechanism: ScramMechanism,
+    password: &str,
+    salt: &[u8],
+    iterations: u32,
+) -> Vec<u8> {
     let algorithm = match mechanism {
         ScramMechanism::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
         _ => pbkdf2::PBKDF2_HMAC_SHA512,
     };
     let mut salted = vec![0; mechanism.key_bytes()];
     let rounds = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
-    pbkdf2::derive(algorithm, rounds, &salt, password.as_bytes(), &mut salted);
-    from_salted_password(mechanism, &salted, salt, iterations)
+    pbkdf2::derive(algorithm, rounds, salt, password.as_bytes(), &mut salted);
+    salted
 }
 
 /// Builds a verifier from the output of PBKDF2, which Kafka's admin clients compute themselves.

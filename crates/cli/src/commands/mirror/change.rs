@@ -1,0 +1,110 @@
+//! `tidelog mirror create`, `pause`, `resume` and `delete`.
+
+use serde_json::json;
+use tidelog_client::Client;
+use tidelog_client::mirrors::NewMirror;
+use tidelog_types::TopicName;
+
+use super::args::{CreateArgs, Named};
+use crate::terminal::{Failure, Globals, Page, confirm, plural};
+
+pub(super) async fn create(
+    globals: &Globals,
+    client: &Client,
+    args: CreateArgs,
+) -> Result<(), Failure> {
+    let Named { name, dry_run } = &args.mirror;
+    let new = NewMirror::new(args.topics)
+        .groups(args.groups.clone().unwrap_or_default())
+        .schemas(args.schemas)
+        .acls(args.acls)
+        .users(args.users)
+        .own_retention(args.own_retention)
+        .replace(args.replace);
+    let preview = args.mirror.open(client).create(new).await?;
+    let list =
+        |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    let if_copied = |is_copied, text: String, flag: &str| {
+        if is_copied { text } else { format!("not copied without {flag}") }
+    };
+    let mut facts = vec![
+        ("source cluster", preview.source_cluster_id.clone()),
+        ("topics", list(&preview.topics)),
+        ("groups", if_copied(args.groups.is_some(), list(&preview.groups), "--groups")),
+        ("subjects", if_copied(args.schemas, preview.subjects.to_string(), "--schemas")),
+        ("ACLs", if_copied(args.acls, preview.acls.to_string(), "--acls")),
+    ];
+    facts.extend(args.acls.then(|| ("users to create", list(&preview.users_to_create))));
+    let size = format!(
+        "{} with {}",
+        plural(preview.topics.len() as u64, "topic"),
+        plural(preview.partitions.into(), "partition")
+    );
+    let verdict = match dry_run {
+        true => format!("mirror {name} would copy {size}"),
+        false => format!(
+            "mirror {name} copies {size}: follow it with `tidelog mirror status {name}{}`",
+            globals.cluster_flags()
+        ),
+    };
+    let page = preview
+        .notes
+        .iter()
+        .fold(Page::new().properties(facts), Page::sentence)
+        .verdict(true, verdict);
+    let item = json!({
+        "name": name, "dry_run": dry_run, "source_cluster_id": preview.source_cluster_id,
+        "topics": preview.topics, "partitions": preview.partitions, "groups": preview.groups,
+        "subjects": preview.subjects, "acls": preview.acls, "users_to_create": preview.users_to_create,
+        "notes": preview.notes,
+    });
+    globals.output().item("mirror.create", &item, |_| page)?;
+    Ok(())
+}
+
+pub(super) async fn pause(globals: &Globals, client: &Client, args: &Named) -> Result<(), Failure> {
+    report(globals, "mirror.pause", "paused", args, &args.open(client).pause().await?)
+}
+
+pub(super) async fn resume(
+    globals: &Globals,
+    client: &Client,
+    args: &Named,
+) -> Result<(), Failure> {
+    report(globals, "mirror.resume", "resumed", args, &args.open(client).resume().await?)
+}
+
+pub(super) async fn delete(
+    globals: &Globals,
+    client: &Client,
+    args: &Named,
+) -> Result<(), Failure> {
+    let mut topics = args.open(client).dry_run(true).delete().await?;
+    if !args.dry_run {
+        let effect = match topics.len() as u64 {
+            0 => "so its source can no longer rejoin".to_owned(),
+            count => format!("and leaves {} read-only", plural(count, "unpromoted topic")),
+        };
+        confirm(globals, &format!("this deletes mirror {}, {effect}", args.name))?;
+        topics = args.open(client).delete().await?;
+    }
+    report(globals, "mirror.delete", "deleted", args, &topics)
+}
+
+fn report(
+    globals: &Globals,
+    kind: &'static str,
+    done: &str,
+    args: &Named,
+    topics: &[TopicName],
+) -> Result<(), Failure> {
+    let Named { name, dry_run } = args;
+    let verb = if *dry_run { "would be" } else { "is" };
+    let verdict = format!(
+        "mirror {name} with {} {verb} {done}",
+        plural(topics.len() as u64, "unpromoted topic")
+    );
+    let item = json!({"name": name, "dry_run": dry_run, "topics": Vec::from_iter(topics.iter().map(TopicName::as_str))});
+    globals.output().item(kind, &item, |_| Page::new().verdict(true, verdict))?;
+    Ok(())
+}

@@ -1,0 +1,305 @@
+//! Manages mirrors: read-only copies of another cluster's topics, with the same offsets.
+//!
+//! ```no_run
+//! # async fn example(client: tidelog_client::Client) -> Result<(), tidelog_client::Error> {
+//! use tidelog_client::mirrors::NewMirror;
+//!
+//! let mirror = client.mirror("old");
+//! mirror.create(NewMirror::new("orders").groups(".*")).await?;
+//! // Later, once the producers have stopped:
+//! while let Some(reason) = mirror.promote(&[]).await?.waiting_for {
+//!     eprintln!("waiting: {reason}");
+//!     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+//! }
+//! # Ok(()) }
+//! ```
+//!
+//! Every call is safe to repeat. One that must reach the source fails with `MIRROR_SOURCE_FAILED` if
+//! it cannot. An empty list of topics means all.
+
+mod results;
+mod status;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tidelog_proto::v1::mirror_service_client::MirrorServiceClient;
+use tidelog_proto::v1::{self, MirrorAction};
+use tidelog_types::{Offset, TopicName, TopicPartition};
+
+pub use self::results::{Comparison, MirrorPreview, Promotion, Rejoin, RejoinedTopic};
+pub use self::status::{MirrorPartition, MirrorStatus, MirrorTopic};
+use crate::cluster::{ANY_BROKER, Cluster, PreferredBroker, Timeouts, call};
+use crate::{Client, Error};
+
+/// The usual number of offsets that a failover skips.
+pub const OFFSET_GAP_DEFAULT: u64 = 100_000_000;
+
+/// How long a broker may take beyond the request timeout: if it waits for the partitions' leaders,
+/// and if it reads from the source.
+const LOCAL: Duration = Duration::from_secs(20);
+const REMOTE: Duration = Duration::from_secs(300);
+
+macro_rules! request {
+    ($cluster:expr, $extra:expr, $method:ident, $request:expr) => {{
+        let per_broker = $cluster.request_timeout() + $extra;
+        let timeouts = Timeouts { per_broker, total: per_broker + $cluster.request_timeout() };
+        let preferred = PreferredBroker::default();
+        call!($cluster, &preferred, timeouts, MirrorServiceClient::$method, $request).await
+    }};
+}
+
+/// A handle to one mirror, which may not exist yet.
+#[derive(Clone, Debug)]
+pub struct Mirror {
+    cluster: Arc<Cluster>,
+    name: String,
+    validate_only: bool,
+}
+
+/// What a mirror copies besides records and topic configs.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct NewMirror {
+    settings: v1::MirrorSettings,
+    replace: bool,
+}
+
+impl NewMirror {
+    /// Copies the topics whose whole names match this regular expression.
+    pub fn new(topics: impl Into<String>) -> Self {
+        Self {
+            settings: v1::MirrorSettings { topics: topics.into(), ..Default::default() },
+            replace: false,
+        }
+    }
+
+    /// Copies the offsets of the consumer groups that match this regular expression.
+    pub fn groups(mut self, pattern: impl Into<String>) -> Self {
+        self.settings.groups = pattern.into();
+        self
+    }
+
+    /// Copies the schema registry.
+    pub fn schemas(mut self, enabled: bool) -> Self {
+        self.settings.schemas = enabled;
+        self
+    }
+
+    /// Copies the ACLs.
+    pub fn acls(mut self, enabled: bool) -> Self {
+        self.settings.acls = enabled;
+        self
+    }
+
+    /// Copies the users, API tokens and quotas of a Tidelog source.
+    pub fn users(mut self, enabled: bool) -> Self {
+        self.settings.users = enabled;
+        self
+    }
+
+    /// Applies the topics' own retention, instead of following the source's log start.
+    pub fn own_retention(mut self, enabled: bool) -> Self {
+        self.settings.own_retention = enabled;
+        self
+    }
+
+    /// Replaces the settings of an existing mirror.
+    pub fn replace(mut self, enabled: bool) -> Self {
+        self.replace = enabled;
+        self
+    }
+}
+
+impl Client {
+    /// The mirror whose source is described by the file `NAME.toml` on the brokers.
+    #[must_use]
+    pub fn mirror(&self, name: impl Into<String>) -> Mirror {
+        Mirror { cluster: Arc::clone(self.cluster()), name: name.into(), validate_only: false }
+    }
+
+    /// Returns the status of all mirrors, sorted by name.
+    ///
+    /// # Errors
+    /// If the caller may not describe the cluster, or no broker responds.
+    pub async fn list_mirrors(&self) -> Result<Vec<MirrorStatus>, Error> {
+        self.mirror("").describe().await
+    }
+
+    /// Makes a topic read-only, or writable again. Returns what that still waits for, such as an open
+    /// transaction. Repeat the call until it returns `None`.
+    ///
+    /// # Errors
+    /// If the topic does not exist or is a mirror, or the caller may not alter it.
+    pub async fn set_read_only(
+        &self,
+        topic: &TopicName,
+        read_only: bool,
+    ) -> Result<Option<String>, Error> {
+        let request = v1::SetTopicModeRequest {
+            topics: vec![topic.to_string()],
+            read_only,
+            cluster_id: String::new(),
+        };
+        Ok(unless_empty(request!(self.cluster(), LOCAL, set_topic_mode, request)?.waiting_for))
+    }
+}
+
+impl Mirror {
+    /// Makes the handle's calls return their results without changing anything.
+    #[must_use]
+    pub fn dry_run(self, validate_only: bool) -> Self {
+        Self { validate_only, ..self }
+    }
+
+    /// Checks the source, and starts copying from it.
+    ///
+    /// # Errors
+    /// `DUPLICATE_RESOURCE` if the mirror exists with other settings.
+    pub async fn create(&self, new: NewMirror) -> Result<MirrorPreview, Error> {
+        let request = v1::CreateMirrorRequest {
+            name: self.name.clone(),
+            settings: Some(new.settings),
+            replace: new.replace,
+            validate_only: self.validate_only,
+        };
+        request!(self.cluster, REMOTE, create_mirror, request).map(MirrorPreview::from_proto)
+    }
+
+    /// Returns the mirror's progress and problems.
+    ///
+    /// # Errors
+    /// `RESOURCE_NOT_FOUND` if the mirror does not exist.
+    pub async fn status(&self) -> Result<MirrorStatus, Error> {
+        let found = self.describe().await?.into_iter().find(|mirror| mirror.name == self.name);
+        found.ok_or_else(|| Error::protocol(ANY_BROKER, "it lacks the requested mirror"))
+    }
+
+    /// Stops copying. Returns the unpromoted topics.
+    ///
+    /// # Errors
+    /// As for [`Mirror::status`].
+    pub async fn pause(&self) -> Result<Vec<TopicName>, Error> {
+        self.change(MirrorAction::Pause).await
+    }
+
+    /// Continues copying, and makes stopped partitions try again. Returns the unpromoted topics.
+    ///
+    /// # Errors
+    /// As for [`Mirror::status`].
+    pub async fn resume(&self) -> Result<Vec<TopicName>, Error> {
+        self.change(MirrorAction::Resume).await
+    }
+
+    /// Deletes the mirror, and leaves its copies read-only. Returns the unpromoted topics.
+    ///
+    /// # Errors
+    /// As for [`Mirror::status`].
+    pub async fn delete(&self) -> Result<Vec<TopicName>, Error> {
+        self.change(MirrorAction::Delete).await
+    }
+
+    /// Compares the first records of `offsets` with the source's.
+    ///
+    /// # Errors
+    /// If the topic does not belong to the mirror, or the source cannot be read.
+    pub async fn verify(
+        &self,
+        partition: &TopicPartition,
+        offsets: Range<Offset>,
+    ) -> Result<Comparison, Error> {
+        let request = v1::VerifyMirrorRequest {
+            name: self.name.clone(),
+            topic: partition.topic.to_string(),
+            partition: partition.partition.0,
+            offsets: Some(offsets.into()),
+        };
+        request!(self.cluster, REMOTE, verify_mirror, request).map(Comparison::from_proto)
+    }
+
+    /// Makes topics writable once their copies are complete. A Tidelog source becomes read-only.
+    /// Repeat the call while [`Promotion::waiting_for`] is set.
+    ///
+    /// # Errors
+    /// If a copy has stopped, or something cannot be copied without an operator.
+    pub async fn promote(&self, topics: &[TopicName]) -> Result<Promotion, Error> {
+        self.make_writable(topics, None).await
+    }
+
+    /// Makes topics writable without their source. Each partition first skips `offset_gap` offsets
+    /// beyond the source's last known end. Repeat the call while [`Promotion::waiting_for`] is set.
+    ///
+    /// # Errors
+    /// If a topic does not belong to the mirror.
+    pub async fn fail_over(
+        &self,
+        topics: &[TopicName],
+        offset_gap: u64,
+    ) -> Result<Promotion, Error> {
+        self.make_writable(topics, Some(offset_gap)).await
+    }
+
+    /// On a former source: turns topics into mirrors of their promoted copies. Repeat the call while
+    /// [`Rejoin::waiting_for`] is set.
+    ///
+    /// # Errors
+    /// If the other cluster has not promoted the topics.
+    pub async fn rejoin(&self, topics: &[TopicName]) -> Result<Rejoin, Error> {
+        let request = v1::RejoinMirrorRequest {
+            name: self.name.clone(),
+            topics: topics.iter().map(TopicName::to_string).collect(),
+            validate_only: self.validate_only,
+        };
+        Rejoin::from_proto(request!(self.cluster, REMOTE, rejoin_mirror, request)?)
+    }
+
+    async fn describe(&self) -> Result<Vec<MirrorStatus>, Error> {
+        let request = v1::DescribeMirrorsRequest { name: self.name.clone() };
+        request!(self.cluster, Duration::ZERO, describe_mirrors, request)?
+            .mirrors
+            .into_iter()
+            .map(MirrorStatus::from_proto)
+            .collect()
+    }
+
+    async fn change(&self, action: MirrorAction) -> Result<Vec<TopicName>, Error> {
+        let request = v1::ChangeMirrorRequest {
+            name: self.name.clone(),
+            action: action.into(),
+            validate_only: self.validate_only,
+        };
+        request!(self.cluster, Duration::ZERO, change_mirror, request)?
+            .topics
+            .iter()
+            .map(|name| topic_name(name))
+            .collect()
+    }
+
+    async fn make_writable(
+        &self,
+        topics: &[TopicName],
+        failover_gap: Option<u64>,
+    ) -> Result<Promotion, Error> {
+        let request = v1::PromoteMirrorRequest {
+            name: self.name.clone(),
+            topics: topics.iter().map(TopicName::to_string).collect(),
+            failover_gap,
+            validate_only: self.validate_only,
+        };
+        Promotion::from_proto(request!(
+            self.cluster,
+            failover_gap.map_or(REMOTE, |_| LOCAL),
+            promote_mirror,
+            request
+        )?)
+    }
+}
+
+fn unless_empty(text: String) -> Option<String> {
+    (!text.is_empty()).then_some(text)
+}
+
+fn topic_name(name: &str) -> Result<TopicName, Error> {
+    TopicName::new(name).map_err(|err| Error::protocol(ANY_BROKER, err.to_string()))
+}

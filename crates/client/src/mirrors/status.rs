@@ -1,0 +1,125 @@
+//! The status of a mirror.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tidelog_proto::v1;
+use tidelog_types::{Offset, PartitionId, TopicName};
+
+use super::{topic_name, unless_empty};
+use crate::Error;
+
+/// A mirror.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MirrorStatus {
+    /// The name.
+    pub name: String,
+    /// The id of the source cluster.
+    pub source_cluster_id: String,
+    /// The regular expression for topics.
+    pub topic_pattern: String,
+    /// The regular expression for consumer groups.
+    pub group_pattern: String,
+    /// `running`, `paused`, or `finished` once all its topics are promoted.
+    pub state: String,
+    /// The topics, sorted by name.
+    pub topics: Vec<MirrorTopic>,
+    /// Why topics, offsets, schemas, users or queues cannot be copied now.
+    pub problems: Vec<String>,
+    /// What is left out on purpose.
+    pub notes: Vec<String>,
+    /// How long ago all committed offsets were last copied, while the mirror runs.
+    pub offsets_age: Option<Duration>,
+}
+
+impl MirrorStatus {
+    pub(super) fn from_proto(wire: v1::Mirror) -> Result<Self, Error> {
+        Ok(Self {
+            name: wire.name,
+            source_cluster_id: wire.source_cluster_id,
+            topic_pattern: wire.settings.clone().unwrap_or_default().topics,
+            group_pattern: wire.settings.unwrap_or_default().groups,
+            state: wire.state,
+            topics: wire
+                .topics
+                .into_iter()
+                .map(MirrorTopic::from_proto)
+                .collect::<Result<_, _>>()?,
+            problems: wire.problems,
+            notes: wire.notes,
+            offsets_age: wire.offsets_age_ms.map(Duration::from_millis),
+        })
+    }
+}
+
+/// A topic that a mirror copies or has copied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MirrorTopic {
+    /// The topic.
+    pub name: TopicName,
+    /// `copying`, `waiting`, `stopped`, `paused`, `promoting`, `promoted` or `read-only`.
+    pub state: String,
+    /// The partitions, in order.
+    pub partitions: Vec<MirrorPartition>,
+    /// The sum of their lags.
+    pub lag_records: u64,
+    /// The longest of their lags, if all are known.
+    pub lag: Option<Duration>,
+    /// The most serious problem of a partition.
+    pub problem: Option<String>,
+}
+
+impl MirrorTopic {
+    pub(super) fn from_proto(wire: v1::MirrorTopic) -> Result<Self, Error> {
+        Ok(Self {
+            name: topic_name(&wire.name)?,
+            state: wire.state,
+            partitions: wire.partitions.into_iter().map(MirrorPartition::from_proto).collect(),
+            lag_records: wire.lag_records,
+            lag: wire.lag_ms.map(Duration::from_millis),
+            problem: unless_empty(wire.problem),
+        })
+    }
+}
+
+/// A partition of such a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MirrorPartition {
+    /// The partition.
+    pub partition: PartitionId,
+    /// From the log start to the high watermark, unless the partition has no leader.
+    pub log: Option<Range<Offset>>,
+    /// The source's high watermark at the last contact.
+    pub source_end: Option<Offset>,
+    /// The offsets below it that are not copied. After a failover, those that never will be.
+    pub lag_records: u64,
+    /// How long ago the copy was last complete, or else began.
+    pub lag: Option<Duration>,
+    /// What holds the copy back.
+    pub problem: Option<String>,
+    /// Whether that needs an operator.
+    pub is_stopped: bool,
+    /// The last offsets that the source deleted before they were copied.
+    pub lost: Option<Range<Offset>>,
+    /// After a promotion: from the end of the copy to the first offset for this cluster's producers.
+    pub handover: Option<Range<Offset>>,
+}
+
+impl MirrorPartition {
+    pub(super) fn from_proto(wire: v1::MirrorPartition) -> Self {
+        Self {
+            partition: PartitionId(wire.partition),
+            log: wire.log.map(Range::from),
+            source_end: wire.source_end.and_then(Offset::from_wire),
+            lag_records: wire.lag_records,
+            lag: wire.lag_ms.filter(|_| wire.handover.is_none()).map(Duration::from_millis),
+            problem: unless_empty(wire.problem),
+            is_stopped: wire.is_stopped,
+            lost: wire.lost.map(Range::from),
+            handover: wire.handover.map(Range::from),
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The calls of `MirrorService`. `mirror.proto` documents them.
+
+mod create;
+mod failover;
+mod promote;
+mod rejoin;
+mod source_side;
+mod verify;
+
+use std::sync::Arc;
+
+use tidelog_proto::v1::{self, MirrorAction};
+use tidelog_state::metadata::{Machine, MirrorChange, MirrorSettings};
+use tidelog_types::{FeatureLevel, TopicId};
+use tracing::info;
+
+pub(crate) use self::create::create;
+pub(crate) use self::promote::promote;
+pub(crate) use self::rejoin::rejoin;
+pub(crate) use self::source_side::{export, set_topic_mode};
+pub(crate) use self::verify::verify;
+use super::link::{self, find};
+use super::status;
+use crate::auth::{Operation, Resource};
+use crate::cluster::{Cluster, rejected};
+use crate::security::audit::changes::Change;
+use crate::topics::changes::find_topic;
+use crate::{Error, Session, invalid};
+
+const NAME_BYTES_MAX: usize = 64;
+
+pub(crate) async fn describe(
+    session: &Session,
+    request: v1::DescribeMirrorsRequest,
+) -> Result<v1::DescribeMirrorsResponse, Error> {
+    session.authorize(Operation::Describe, Resource::Cluster)?;
+    let cluster = session.core.cluster()?;
+    // An operator needs the status most while the cluster is in trouble.
+    let refreshed = cluster.refresh().await;
+    let machine = cluster.machine();
+    if !request.name.is_empty() {
+        find(&machine, &request.name).map_err(|error| refreshed.err().unwrap_or(error))?;
+    }
+    let mut mirrors = Vec::new();
+    for (name, mirror) in machine.mirrors().all() {
+        if !request.name.is_empty() && request.name != *name {
+            continue;
+        }
+        let mut found =
+            status::survey(&session.core, &cluster, name, &select(&machine, name, &[])?).await;
+        found.topics.retain(|topic| session.may_describe(Resource::Topic(&topic.name)));
+        let state = if mirror.is_finished {
+            "finished"
+        } else if mirror.is_paused {
+            "paused"
+        } else {
+            "running"
+        };
+        mirrors.push(v1::Mirror {
+            settings: Some(settings_to_proto(&mirror.settings)),
+            source_cluster_id: mirror.settings.source_cluster.clone(),
+            state: state.to_owned(),
+            ..found
+        });
+    }
+    Ok(v1::DescribeMirrorsResponse { mirrors })
+}
+
+pub(crate) async fn change(
+    session: &Session,
+    request: v1::ChangeMirrorRequest,
+) -> Result<v1::ChangeMirrorResponse, Error> {
+    let name = &request.name;
+    let cluster = begin(session, name).await?;
+    let (action, change) = match request.action() {
+        MirrorAction::Pause => ("PauseMirror", MirrorChange::Pause),
+        MirrorAction::Resume => ("ResumeMirror", MirrorChange::Resume),
+        MirrorAction::Delete => ("DeleteMirror", MirrorChange::Delete),
+        MirrorAction::Unspecified => {
+            return Err(invalid("`action` must be pause, resume or delete"));
+        }
+    };
+    let machine = cluster.machine();
+    find(&machine, name)?;
+    if !request.validate_only {
+        session
+            .audited(
+                [Change::new(action, "Mirror", name, "")],
+                link::change(&cluster, name, change),
+            )
+            .await?;
+        info!(mirror = name, action, "changed a mirror");
+    }
+    Ok(v1::ChangeMirrorResponse { topics: names(&machine, &machine.mirrors().unpromoted(name)) })
+}
+
+/// Authorizes a call on the mirror `name`, and catches up with the controller.
+async fn begin(session: &Session, name: &str) -> Result<Arc<Cluster>, Error> {
+    session.authorize(Operation::Alter, Resource::Cluster)?;
+    // The name becomes part of a path.
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if !is_plain || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err(invalid(format!(
+            "a mirror's name must have 1 to {NAME_BYTES_MAX} letters, digits, hyphens or underscores"
+        )));
+    }
+    let cluster = session.core.cluster()?;
+    cluster.refresh().await?;
+    cluster.machine().require(FeatureLevel::MIRRORING, "a mirror").map_err(rejected)?;
+    Ok(cluster)
+}
+
+/// The ids of a mirror's `topics`, or of all its topics if none is named.
+fn select(machine: &Machine, mirror: &str, topics: &[String]) -> Result<Vec<TopicId>, Error> {
+    find(machine, mirror)?;
+    if topics.is_empty() {
+        return Ok(machine.mirrors().topics_of(mirror).map(|(id, _)| id).collect());
+    }
+    let id = |name: &String| {
+        let id = find_topic(machine, name)?.id;
+        let is_copy = machine.mirrors().mode(id).is_some_and(|mode| mode.mirror == mirror);
+        is_copy
+            .then_some(id)
+            .ok_or_else(|| invalid(format!("topic {name} does not belong to mirror {mirror}")))
+    };
+    Ok(Vec::from_iter(topics.iter().map(id).collect::<Result<std::collections::BTreeSet<_>, _>>()?))
+}
+
+fn names(machine: &Machine, topics: &[TopicId]) -> Vec<String> {
+    let mut names: Vec<_> =
+        topics.iter().filter_map(|id| Some(machine.topic(*id)?.name.to_string())).collect();
+    names.sort();
+    names
+}
+
+/// The audit event of a call on some of a mirror's topics.
+fn audit(
+    action: &'static str,
+    mirror: &str,
+    topics: &[String],
+    validate_only: bool,
+) -> Option<Change> {
+    let detail = if topics.is_empty() {
+        "all topics".to_owned()
+    } else {
+        format!("topics={}", topics.join(","))
+    };
+    (!validate_only).then(|| Change::new(action, "Mirror", mirror, detail))
+}
+
+fn settings_to_proto(settings: &MirrorSettings) -> v1::MirrorSettings {
+    v1::MirrorSettings {
+        topics: settings.topics.clone(),
+        groups: settings.groups.clone(),
+        schemas: settings.copies_schemas,
+        acls: settings.copies_acls,
+        users: settings.copies_users,
+        own_retention: settings.has_own_retention,
+    }
+}
+
+fn settings_from_proto(wire: v1::MirrorSettings) -> MirrorSettings {
+    let mut settings = MirrorSettings::default();
+    settings.topics = wire.topics;
+    settings.groups = wire.groups;
+    settings.copies_schemas = wire.schemas;
+    settings.copies_acls = wire.acls;
+    settings.copies_users = wire.users;
+    settings.has_own_retention = wire.own_retention;
+    settings
+}

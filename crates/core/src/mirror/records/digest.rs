@@ -1,0 +1,39 @@
+//! Reduces records to hashes, to compare the two clusters' records whatever their batching.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use tidelog_types::Offset;
+use tidelog_types::batch::{self, BatchError, Record, SharedBatch};
+
+use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::partition::{decode, invalid_batch};
+use crate::{Core, Error};
+
+/// A record's offset, and a hash of its timestamp, key, value and headers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::mirror) struct Digest {
+    pub(in crate::mirror) offset: Offset,
+    hash: u64,
+}
+
+/// Returns the digests of all records in `batches`, in order.
+pub(in crate::mirror) async fn digests(
+    core: &Core,
+    batches: Vec<SharedBatch>,
+) -> Result<Vec<Digest>, Error> {
+    decode(core, batches, digest_all).await?.map_err(invalid_batch)
+}
+
+fn digest_all(batches: Vec<SharedBatch>) -> Result<Vec<Digest>, BatchError> {
+    let mut all = Vec::new();
+    for batch in batches {
+        for record in batch::records(&batch.into_bytes(), DECOMPRESSED_BYTES_MAX)? {
+            let Record { offset, timestamp, key, value, headers } = record?;
+            let mut hasher = DefaultHasher::new();
+            (timestamp.0, key, value).hash(&mut hasher);
+            headers.into_iter().for_each(|header| (header.name, header.value).hash(&mut hasher));
+            all.push(Digest { offset, hash: hasher.finish() });
+        }
+    }
+    Ok(all)
+}

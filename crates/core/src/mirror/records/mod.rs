@@ -1,0 +1,17 @@
+//! Copies the partitions of one mirror that this broker leads.
+//!
+//! The `copier` task gives each source broker one `round` at a time: a fetch for all partitions that
+//! the two brokers share, and then their appends. A `cursor` decides what a response means for one
+//! partition, `page` turns the response's bytes into batches, and `digest` compares records.
+
+mod copier;
+mod cursor;
+mod digest;
+mod observation;
+mod page;
+mod round;
+
+pub(super) use self::copier::copy;
+pub(super) use self::digest::{Digest, digests};
+pub(super) use self::observation::Observation;
+pub(super) use self::page::Page;

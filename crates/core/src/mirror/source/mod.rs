@@ -1,0 +1,138 @@
+//! The cluster that a mirror copies.
+//!
+//! Only a file on the broker can name a source. So the metadata holds no secret, and no caller can
+//! make a broker connect to an address of the caller's choice.
+
+mod connection;
+mod dialer;
+mod fetch;
+mod file;
+mod layout;
+mod native;
+mod registry;
+mod sasl;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::{Arc, Mutex};
+
+use tidelog_kafka::Call;
+use tidelog_types::ErrorCode;
+use tidelog_types::batch::Origin;
+use tidelog_types::sync::MutexExt;
+
+pub(super) use self::connection::Connection;
+use self::dialer::Dialer;
+pub(super) use self::fetch::{Bound, Fetched, Wanted, fetch, list_offsets};
+use self::file::SourceFile;
+pub(super) use self::layout::{Layout, Located};
+pub(super) use self::native::Native;
+pub(super) use self::registry::{Registry, encode_segment};
+use crate::request::task_failed;
+use crate::{Core, Error};
+
+/// The most characters in a message about a source, which can quote the source's own text.
+const MESSAGE_CHARS_MAX: usize = 500;
+/// The most idle connections to one source.
+const IDLE_MAX: usize = 64;
+
+/// One version of a source's file, with the connections that were made under it.
+#[derive(Debug)]
+pub(super) struct Source {
+    file: SourceFile,
+    dialer: Dialer,
+    native: Option<Native>,
+    idle: Mutex<BTreeMap<String, Connection>>,
+    /// The brokers to ask for metadata before the bootstrap addresses, the last responsive one first.
+    contacts: Mutex<Vec<String>>,
+}
+
+impl Source {
+    /// Reads the source's file. Returns `known` if the file has not changed.
+    pub(super) async fn load(
+        core: &Core,
+        name: &str,
+        known: Option<Arc<Self>>,
+    ) -> Result<Arc<Self>, Error> {
+        let on_broker = |problem| failed(format!("broker {}: {problem}", core.config.broker()));
+        let unset = || on_broker("mirror.sources_dir is not set".to_owned());
+        let path =
+            core.config.mirror.sources_dir.as_ref().ok_or_else(unset)?.join(format!("{name}.toml"));
+        let connector = core.tls.plain_connector(&core.env);
+        let load = move || {
+            let file = SourceFile::read(&path)?;
+            if let Some(known) = known.filter(|known| known.file == file) {
+                return Ok(known);
+            }
+            Ok(Arc::new(Self {
+                dialer: Dialer::new(&connector, file.tls.as_ref(), &[])?,
+                native: Native::new(&connector, &file)?,
+                file,
+                idle: Mutex::default(),
+                contacts: Mutex::default(),
+            }))
+        };
+        core.env.blocking(load).await.map_err(task_failed)?.map_err(on_broker)
+    }
+
+    pub(super) const fn origin(&self) -> Origin {
+        if self.native.is_some() { Origin::Tidelog } else { Origin::Other }
+    }
+
+    /// The gRPC API of a Tidelog source.
+    pub(super) fn native(&self) -> Result<&Native, Error> {
+        let message = "this needs a Tidelog source, but the source's file has no [tidelog] section";
+        self.native.as_ref().ok_or_else(|| failed(message))
+    }
+
+    /// Sends a request that changes nothing, on an idle connection if there is one.
+    pub(super) async fn call<C: Call>(
+        &self,
+        core: &Core,
+        address: &str,
+        request: &C,
+    ) -> Result<C::Response, Error> {
+        let mut connection = self.connect(core, address).await?;
+        let response = connection.call(request).await?;
+        self.release(connection);
+        Ok(response)
+    }
+
+    /// Takes an idle connection, or opens one.
+    pub(super) async fn connect(&self, core: &Core, address: &str) -> Result<Connection, Error> {
+        let idle = self.idle.locked().remove(address);
+        match idle.and_then(Connection::into_reusable) {
+            Some(connection) => Ok(connection),
+            None => Box::pin(Connection::open(core, self, address)).await,
+        }
+    }
+
+    /// Keeps a connection whose last call has succeeded.
+    pub(super) fn release(&self, connection: Connection) {
+        let mut idle = self.idle.locked();
+        idle.insert(connection.address().to_owned(), connection);
+        if idle.len() > IDLE_MAX {
+            idle.pop_first();
+        }
+    }
+}
+
+/// The error for anything that is wrong with a source.
+pub(super) fn failed(message: impl Display) -> Error {
+    Error::new(ErrorCode::MirrorSourceFailed, one_line(message))
+}
+
+/// Shortens a message that quotes a source, and removes its control characters.
+pub(super) fn one_line(message: impl Display) -> String {
+    let printable = |c: char| if c.is_control() { ' ' } else { c };
+    message.to_string().chars().take(MESSAGE_CHARS_MAX).map(printable).collect()
+}
+
+/// Fails if a source has responded with an error code. `action` completes "the source refuses to".
+pub(super) fn check(code: i16, action: impl Display) -> Result<(), Error> {
+    match ErrorCode::from_number(code.into()) {
+        _ if code == 0 => Ok(()),
+        Some(known) => Err(failed(format!("the source refuses to {action}: {}", known.name()))),
+        None => Err(failed(format!("the source refuses to {action}: error code {code}"))),
+    }
+}

@@ -1,0 +1,255 @@
+//! The changes to mirrors and write modes. Each is safe to propose again.
+
+use std::sync::Arc;
+
+use tidelog_types::{BrokerId, ErrorCode, Timestamp, TopicId};
+
+use super::{MIRRORS_MAX, Mirror, MirrorSettings, MirrorTables, TopicMode};
+use crate::metadata::{Change, Command, Machine, Outcome, Rejection, Reply, SecurityChange};
+use crate::partition::WriteMode;
+
+/// A change to the mirror that its command names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MirrorChange {
+    /// Creates the mirror, or replaces its settings.
+    Put(MirrorSettings),
+    /// Stops copying.
+    Pause,
+    /// Continues copying, and makes stopped partitions try again.
+    Resume,
+    /// Deletes the mirror. Its unpromoted topics keep their records, and stay read-only.
+    Delete,
+    /// Creates a topic that is a mirror from the start.
+    CreateTopic {
+        /// The topic's random id.
+        topic: TopicId,
+        /// Its id at the source.
+        source_id: u128,
+        /// Its name.
+        name: String,
+        /// The number of partitions.
+        partitions: u32,
+        /// Config overrides.
+        configs: Vec<(String, String)>,
+        /// See [`Command::CreateTopic`].
+        unreachable: Vec<BrokerId>,
+    },
+    /// Turns read-only topics into mirrors of the source's topics with these ids.
+    Adopt(Vec<(TopicId, u128)>),
+    /// Makes topics writable.
+    Promote {
+        /// The topics. Those that the mirror does not copy are ignored.
+        topics: Vec<TopicId>,
+        /// For a failover: how many offsets each partition skips. Otherwise 0.
+        gap: u64,
+    },
+    /// Changes the security tables, and remembers that the mirror has done so.
+    CopySecurity(Vec<SecurityChange>),
+}
+
+impl Machine {
+    /// The mirrors and the write modes. The pointer changes whenever they do.
+    #[must_use]
+    pub const fn mirrors(&self) -> &Arc<MirrorTables> {
+        &self.mirrors
+    }
+
+    pub(in crate::metadata) fn change_mirror(
+        &mut self,
+        name: &str,
+        change: &MirrorChange,
+        now: Timestamp,
+        changes: &mut Vec<Change>,
+    ) -> Reply {
+        let mut tables = MirrorTables::clone(&self.mirrors);
+        match change {
+            MirrorChange::Put(settings) => tables.put(name, settings)?,
+            MirrorChange::Pause => tables.find(name)?.is_paused = true,
+            MirrorChange::Resume => {
+                tables.find(name)?.is_paused = false;
+                tables.set_unpromoted(name, WriteMode::Mirror, now);
+            }
+            MirrorChange::Delete => tables.delete(name, now),
+            MirrorChange::CreateTopic { topic, .. } if self.topic(*topic).is_some() => {}
+            MirrorChange::CreateTopic {
+                topic,
+                source_id,
+                name: topic_name,
+                partitions,
+                configs,
+                unreachable,
+            } => {
+                tables.running(name)?;
+                let creation = Command::CreateTopic {
+                    topic: *topic,
+                    name: topic_name.clone(),
+                    partitions: Some(*partitions),
+                    replication_factor: None,
+                    configs: configs.clone(),
+                    rotation: topic.0 as u32,
+                    unreachable: unreachable.clone(),
+                };
+                self.create_topic(&creation, now, changes)?;
+                tables.attach(name, *topic, *source_id, now);
+            }
+            MirrorChange::Adopt(topics) => self.adopt(&mut tables, name, topics, now)?,
+            MirrorChange::Promote { topics, gap } => {
+                self.promote(&mut tables, name, topics, *gap, now)?
+            }
+            MirrorChange::CopySecurity(changes) => {
+                let mirror = tables.running(name)?;
+                mirror.copied = mirror.copied.changed(changes, now)?;
+                self.security = Arc::new(self.security.changed(changes, now)?);
+            }
+        }
+        self.mirrors = Arc::new(tables);
+        Ok(Outcome::ConfigsSet)
+    }
+
+    pub(in crate::metadata) fn set_read_only(
+        &mut self,
+        topics: &[TopicId],
+        is_read_only: bool,
+        now: Timestamp,
+    ) -> Reply {
+        let mode = if is_read_only { WriteMode::ReadOnly } else { WriteMode::Writable };
+        for id in topics {
+            self.changeable_topic(*id)?;
+            self.refuse_mirror(*id)?;
+        }
+        for id in topics {
+            if self.mirrors.mode(*id).map(|known| known.mode).unwrap_or_default() != mode {
+                Arc::make_mut(&mut self.mirrors).set(*id, mode, now);
+            }
+        }
+        Ok(Outcome::ConfigsSet)
+    }
+
+    /// Refuses an action that a topic allows only after its promotion.
+    ///
+    /// # Errors
+    /// `POLICY_VIOLATION` if a mirror copies the topic.
+    pub fn refuse_mirror(&self, id: TopicId) -> Result<(), Rejection> {
+        let Some(((mirror, _), topic)) = self.mirrors.copying(id).zip(self.topic(id)) else {
+            return Ok(());
+        };
+        let topic = &topic.name;
+        let message = format!(
+            "topic {topic} is a read-only copy of mirror {mirror}: use its source, or run \
+             `tidelog mirror promote {mirror} {topic}`"
+        );
+        Err(Rejection::new(ErrorCode::PolicyViolation, message))
+    }
+
+    pub(in crate::metadata) fn forget_write_mode(&mut self, topic: TopicId) {
+        if self.mirrors.mode(topic).is_some() {
+            Arc::make_mut(&mut self.mirrors).topics.remove(&topic);
+        }
+    }
+
+    fn adopt(
+        &self,
+        tables: &mut MirrorTables,
+        name: &str,
+        topics: &[(TopicId, u128)],
+        now: Timestamp,
+    ) -> Result<(), Rejection> {
+        for (id, source_id) in topics {
+            let topic = &self.changeable_topic(*id)?.name;
+            match tables.mode(*id) {
+                Some(TopicMode { mode: WriteMode::Mirror, mirror, .. }) if mirror == name => {}
+                Some(TopicMode { mode: WriteMode::ReadOnly, .. }) => {
+                    tables.attach(name, *id, *source_id, now)
+                }
+                _ => {
+                    let message = format!("topic {topic} is no longer read-only");
+                    return Err(Rejection::new(ErrorCode::ConditionFailed, message));
+                }
+            }
+            tables.find(name)?.promoted.remove(topic);
+        }
+        Ok(())
+    }
+
+    fn promote(
+        &self,
+        tables: &mut MirrorTables,
+        name: &str,
+        topics: &[TopicId],
+        gap: u64,
+        now: Timestamp,
+    ) -> Result<(), Rejection> {
+        for id in topics {
+            if tables.copying(*id).is_some_and(|(mirror, _)| mirror == name) {
+                let topic = self.changeable_topic(*id)?;
+                tables.find(name)?.promoted.insert(topic.name.clone());
+                let mode = tables.set(*id, WriteMode::Writable, now);
+                mode.gap = gap;
+                mode.gap_partitions = topic.partitions.len() as u32;
+            }
+        }
+        tables.find(name)?.is_finished = tables.unpromoted(name).is_empty();
+        Ok(())
+    }
+}
+
+impl MirrorTables {
+    /// The error for a name that no mirror has.
+    #[must_use]
+    pub fn unknown(name: &str) -> Rejection {
+        let name = format!("{name:.100}");
+        Rejection::new(ErrorCode::ResourceNotFound, format!("mirror {name:?} does not exist"))
+    }
+
+    fn find(&mut self, name: &str) -> Result<&mut Mirror, Rejection> {
+        self.mirrors.get_mut(name).ok_or_else(|| Self::unknown(name))
+    }
+
+    /// Fences a controller that is still copying after a pause or the last promotion.
+    fn running(&mut self, name: &str) -> Result<&mut Mirror, Rejection> {
+        let stopped =
+            || Rejection::new(ErrorCode::ConditionFailed, format!("mirror {name} is not running"));
+        Some(self.find(name)?).filter(|mirror| mirror.is_running()).ok_or_else(stopped)
+    }
+
+    fn put(&mut self, name: &str, settings: &MirrorSettings) -> Result<(), Rejection> {
+        if !self.mirrors.contains_key(name) && self.mirrors.len() >= MIRRORS_MAX {
+            let message = format!("the cluster is at its limit of {MIRRORS_MAX} mirrors");
+            return Err(Rejection::new(ErrorCode::InvalidRequest, message));
+        }
+        let mirror = self.mirrors.entry(name.to_owned()).or_default();
+        mirror.settings = settings.clone();
+        mirror.is_finished = false;
+        mirror.promoted.clear();
+        Ok(())
+    }
+
+    fn delete(&mut self, name: &str, now: Timestamp) {
+        self.set_unpromoted(name, WriteMode::ReadOnly, now);
+        self.topics
+            .values_mut()
+            .filter(|mode| mode.mirror == name)
+            .for_each(|mode| mode.mirror.clear());
+        self.mirrors.remove(name);
+    }
+
+    fn attach(&mut self, name: &str, topic: TopicId, source_id: u128, now: Timestamp) {
+        let mode = self.set(topic, WriteMode::Mirror, now);
+        *mode =
+            TopicMode { mirror: name.to_owned(), source_id, gap: 0, gap_partitions: 0, ..*mode };
+    }
+
+    fn set_unpromoted(&mut self, name: &str, mode: WriteMode, now: Timestamp) {
+        self.unpromoted(name).into_iter().for_each(|topic| _ = self.set(topic, mode, now));
+    }
+
+    fn set(&mut self, topic: TopicId, mode: WriteMode, now: Timestamp) -> &mut TopicMode {
+        let entry = self.topics.entry(topic).or_default();
+        entry.mode = mode;
+        // With the time, a revision is new to the partitions even after the metadata has lost
+        // entries in an unsafe recovery.
+        entry.revision = entry.revision.saturating_add(1).max(now.0.try_into().unwrap_or(0));
+        entry
+    }
+}
