@@ -161,6 +161,26 @@ pub(super) async fn logs(
     ranges_from(session, &named, START, Isolation::ReadUncommitted).await
 }
 
+/// The most records that the partitions hold, or `None` if one of them is offline.
+pub(super) async fn count_records(
+    session: &Session,
+    topic: &str,
+    partitions: Vec<u32>,
+) -> Result<Option<u64>, Error> {
+    let bounds = partitions
+        .into_iter()
+        .flat_map(|partition| [START, END].map(|bound| (topic, partition, bound)));
+    let listed = look_up(session, Vec::from_iter(bounds), Isolation::ReadUncommitted).await?;
+    let count = |bounds: &[Result<ListedOffset, Error>]| {
+        let [Ok(start), Ok(end)] = bounds else { return None };
+        Some(
+            end.to_gaps()
+                .records_in(Offset::from_wire(start.offset)?..Offset::from_wire(end.offset)?),
+        )
+    };
+    Ok(listed.chunks(2).map(count).sum())
+}
+
 /// Refuses an offset for a change if [`ranges_from`] had to move it to `found`. It may be a typo.
 pub(super) fn check_exact(
     wanted: Spec,

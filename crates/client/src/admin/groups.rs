@@ -104,7 +104,7 @@ impl Admin {
                 let next = partition.committed.as_ref().map_or(start, |it| it.offset);
                 let records = end.records_from(next.max(start));
                 let time = time.map(|time| if records == 0 { Duration::ZERO } else { time });
-                let deleted_records = start.0.saturating_sub(next.0);
+                let deleted_records = end.gaps.records_in(next..start);
                 Ok(GroupLag { high_watermark: end.offset, records, deleted_records, time })
             });
             partition.lag = Some(lag);

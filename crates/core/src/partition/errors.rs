@@ -5,12 +5,13 @@ use std::time::Duration;
 use tidelog_proto::v1::Error;
 use tidelog_raft::ProposeError;
 use tidelog_raft::ReadError;
+use tidelog_state::metadata::Machine;
 use tidelog_types::batch::{BatchError, Info};
-use tidelog_types::{ErrorCode, RaftGroupId};
+use tidelog_types::{ErrorCode, PartitionId, RaftGroupId, TopicId};
 
 use crate::Core;
-use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
+use crate::cluster::{Cluster, rejected};
 use crate::limits;
 use crate::request::{exhausted, topic_name};
 
@@ -83,21 +84,8 @@ pub(crate) fn propose_error(
         ProposeError::Rejected(ErrorCode::ResourceExhausted) => {
             exhausted(&format!("{} already tracks the maximum number of active producers", name()))
         }
-        ProposeError::Rejected(code @ ErrorCode::PolicyViolation) => {
-            let machine = cluster.machine();
-            let topic = topic_name(&machine, group);
-            let read_only = || {
-                format!(
-                    "topic {topic} is read-only: write to its successor, or run `tidelog topic mode {topic} --writable`"
-                )
-            };
-            Error::new(
-                *code,
-                machine
-                    .refuse_mirror(group.topic)
-                    .err()
-                    .map_or_else(read_only, |refusal| refusal.message),
-            )
+        ProposeError::Rejected(ErrorCode::PolicyViolation) => {
+            read_only(&cluster.machine(), group.topic)
         }
         ProposeError::Rejected(code) => Error::new(*code, format!("{} rejected the batch", name())),
         ProposeError::Retry => {
@@ -139,4 +127,13 @@ pub(crate) fn read_error(err: &ReadError) -> Error {
     // A retry can succeed, because the broker repairs corruption from the other replicas.
     error.retriable |= matches!(err, ReadError::Corrupt(_));
     error
+}
+
+/// The error for a client's write to a topic that is a mirror or read-only.
+pub(crate) fn read_only(machine: &Machine, topic: TopicId) -> Error {
+    machine.refuse_mirror(topic).err().map(rejected).unwrap_or_else(|| {
+let topic = topic_name(machine, RaftGroupId::new(topic, PartitionId(0)));
+let message = format!("topic {topic} is read-only: write to its successor, or run `tidelog topic mode {topic} --writable`");
+Error::new(ErrorCode::PolicyViolation, message)
+})
 }

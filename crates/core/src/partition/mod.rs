@@ -45,7 +45,7 @@ pub use self::append::Ack;
 pub(crate) use self::append::{QueuedBatch, append, append_marker};
 pub(crate) use self::decode::{decode, record_bytes, record_to_proto};
 pub(crate) use self::encode::{Sequence, encode, encode_for_queue, unsealed};
-pub(crate) use self::errors::{invalid_batch, propose_error, read_error};
+pub(crate) use self::errors::{invalid_batch, propose_error, read_error, read_only};
 pub(crate) use self::locality::{read_replica, serves_as_follower};
 pub(crate) use self::mirrored::append_mirrored;
 pub(crate) use self::placement::{key_placement, partition_of};

@@ -61,6 +61,14 @@ impl Session {
                 item.topic
             )));
         }
+        if !force && let Some((mirror, _)) = cluster.machine().mirrors().copying(group.topic) {
+            let message = format!(
+                "topic {} is a copy of mirror {mirror}, which would not fetch the records again: trim its \
+                 source, or use `tidelog topic trim --force`",
+                item.topic
+            );
+            return Err(Error::new(ErrorCode::PolicyViolation, message));
+        }
         let partition = led_partition(cluster, group)?;
         let (name, number) = (&item.topic, item.partition);
         let before = partition.watermarks().progress;

@@ -11509,11 +11509,14 @@ pub struct SetTopicModeResponse {
     pub waiting_for: ::prost::alloc::string::String,
 }
 /// ExportToMirrorRequest selects what to export.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportToMirrorRequest {
     /// Whether to include users, API tokens and quotas. That needs Alter on the cluster, and TLS.
     #[prost(bool, tag = "1")]
     pub users: bool,
+    /// The name of one of this cluster's mirrors, for `copied`. That needs the same as `users`.
+    #[prost(string, tag = "2")]
+    pub copied_by: ::prost::alloc::string::String,
 }
 /// ExportToMirrorResponse is for another Tidelog broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11527,6 +11530,12 @@ pub struct ExportToMirrorResponse {
     /// The queues that outlive their connections.
     #[prost(message, repeated, tag = "3")]
     pub queues: ::prost::alloc::vec::Vec<ExportedQueue>,
+    /// The users, tokens, quotas and ACLs that the mirror `copied_by` has copied.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub copied: ::prost::bytes::Bytes,
+    /// The topics of exclusive and auto-delete queues, which end with their consumers.
+    #[prost(string, repeated, tag = "5")]
+    pub temporary_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// ExportedQueue names a queue for QueueBackupService.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

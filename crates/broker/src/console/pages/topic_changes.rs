@@ -163,8 +163,9 @@ pub(in crate::console) async fn trim(call: &Call) -> Outcome {
 pub(in crate::console) async fn delete_preview(call: &Call) -> Outcome {
     let topic = find(call).await?;
     // A topic whose partitions are offline can be deleted too.
-    let logs =
-        offsets::logs(&call.session, &topic.name, offsets::partitions(&topic, None)?).await?;
+    let records =
+        offsets::count_records(&call.session, &topic.name, offsets::partitions(&topic, None)?)
+            .await?;
     let mut queues = queues::all(&call.session).await?;
     queues.retain(|queue| queue.topic == topic.name);
     Ok(Reply::Page(
@@ -172,7 +173,7 @@ pub(in crate::console) async fn delete_preview(call: &Call) -> Outcome {
         json!({
             "queues": Vec::from_iter(queues.iter().map(queues::queue_json)),
             "topic": summary(&call.session, &topic),
-            "records": logs.iter().map(|log| log.as_ref().ok().map(|it| it.end - it.start)).sum::<Option<i64>>(),
+            "records": records,
             "command": Command::new("topic delete", &topic.name).to_string(),
         }),
     ))

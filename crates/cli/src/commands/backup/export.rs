@@ -127,7 +127,11 @@ impl Export<'_> {
         let mut schema_ids = SchemaIds::default();
         let mut writer = Writer::begin(out, &head).map_err(&write_error)?;
         commits.iter().try_for_each(|commit| writer.commit(commit)).map_err(&write_error)?;
-        let total = ends.iter().zip(&starts).map(|(end, start)| end.0.saturating_sub(start.0));
+        let latest = offsets::look_up(self.client, &partitions, OffsetAt::Latest).await?;
+        let total = latest
+            .iter()
+            .zip(starts.iter().zip(&ends))
+            .map(|(latest, (start, end))| latest.gaps.records_in(*start..*end));
         let mut progress = Progress::new("exporting", total.sum());
         let bounds = starts.into_iter().zip(ends.clone()).enumerate();
         let mut passes: Vec<Pass> = bounds

@@ -152,7 +152,7 @@ pub(crate) struct TrimArgs {
     /// Trim only these partitions; repeatable or comma-separated
     #[arg(short, long = "partition", value_name = "N", value_delimiter = ',')]
     pub(crate) partitions: Vec<u32>,
-    /// Trim a topic with key.versions, although a key that loses all its records starts again at
+    /// Trim a mirror's copy, or a topic with key.versions, although a key that loses all its records starts again at
     /// version 1
     #[arg(long)]
     pub(crate) force: bool,

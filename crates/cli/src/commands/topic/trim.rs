@@ -6,7 +6,7 @@ use serde::Serialize;
 use tidelog_broker::positions::To;
 use tidelog_client::Client;
 use tidelog_client::admin::OffsetAt;
-use tidelog_types::{ErrorCode, Offset, TopicPartition};
+use tidelog_types::{ErrorCode, Gaps, Offset, TopicPartition};
 
 use super::args::TrimArgs;
 use crate::connection::{connect, offsets, select_partitions};
@@ -18,6 +18,7 @@ struct Plan {
     log_start: Offset,
     end: Offset,
     before: Offset,
+    gaps: Gaps,
 }
 
 impl Plan {
@@ -61,7 +62,7 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
     if !plans.is_empty() {
         confirm(globals, &consequence(args, &plans))?;
     }
-    let starts: Vec<_> = plans.iter().map(|plan| plan.log_start).collect();
+    let starts: Vec<_> = plans.iter().map(|plan| (plan.log_start, plan.gaps)).collect();
     let items = plans.into_iter().map(|plan| (plan.partition, Some(plan.before)));
     let results = match args.force {
         true => client.admin().force_trim_partitions(items).await,
@@ -69,7 +70,7 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
     };
     let mut outcomes = Outcomes::default();
     let mut trimmed = Vec::new();
-    for ((partition, result), before) in results.into_iter().zip(starts) {
+    for ((partition, result), (before, gaps)) in results.into_iter().zip(starts) {
         let result = result.map_err(|error| {
             let failure = Failure::from(error).at(|why| format!("{partition}: {why}"));
             failure.next_step_for(ErrorCode::OffsetOutOfRange, TRIM_ALL_HINT)
@@ -78,7 +79,7 @@ pub(super) async fn run(globals: &Globals, args: &TrimArgs) -> Result<ExitCode, 
             topic: partition.topic.to_string(),
             partition: partition.partition.0,
             log_start: log_start.0,
-            deleted: log_start.0.saturating_sub(before.0),
+            deleted: gaps.records_in(before..log_start),
         }));
     }
     let row = |done: &Trimmed| {
@@ -97,10 +98,10 @@ async fn plan(
     before: &To,
 ) -> Result<Vec<Plan>, Failure> {
     let starts = offsets::list(client, &partitions, OffsetAt::Earliest).await?;
-    let ends = offsets::list(client, &partitions, OffsetAt::Latest).await?;
+    let ends = offsets::look_up(client, &partitions, OffsetAt::Latest).await?;
     let before = match before {
         To::Start => starts.clone(),
-        To::End => ends.clone(),
+        To::End => ends.iter().map(|end| end.offset).collect(),
         To::Offset(number) => {
             let offset = Offset::from_wire(*number);
             let negative = || Failure::usage(format!("offset {number} is negative"));
@@ -113,13 +114,21 @@ async fn plan(
     };
     let plans = partitions.into_iter().zip(starts.into_iter().zip(ends)).zip(before);
     Ok(plans
-        .map(|((partition, (log_start, end)), before)| Plan { partition, log_start, end, before })
+        .map(|((partition, (log_start, end)), before)| Plan {
+            partition,
+            log_start,
+            end: end.offset,
+            before,
+            gaps: end.gaps,
+        })
         .collect())
 }
 
 fn consequence(args: &TrimArgs, plans: &[Plan]) -> String {
-    let records: u64 =
-        plans.iter().map(|plan| plan.before.min(plan.end).0.saturating_sub(plan.log_start.0)).sum();
+    let records: u64 = plans
+        .iter()
+        .map(|plan| plan.gaps.records_in(plan.log_start..plan.before.min(plan.end)))
+        .sum();
     let partitions = plural(plans.len() as u64, "partition");
     let records = plural(records, "record");
     format!("this permanently deletes up to {records} from {partitions} of {}", args.topic)

@@ -3,7 +3,7 @@
 //! Nothing is truncated. A topic can rejoin if it ends at or before the first offset that the promoted
 //! cluster has given to its own producers. Records inside the failover gap then exist only here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tidelog_proto::v1::{
     self, MirrorTopic, OffsetRange, RejoinMirrorRequest, RejoinMirrorResponse, RejoinedTopic,
@@ -17,7 +17,7 @@ use super::{audit, begin, settings_from_proto};
 use crate::mirror::link::{Link, propose};
 use crate::mirror::source::failed;
 use crate::mirror::status::{self, PROMOTED, PROMOTING};
-use crate::mirror::sync::pattern;
+use crate::mirror::sync::{pattern, security};
 use crate::{Error, Session};
 
 /// The promoted copies by the id of their local topic, each with the mirror that has promoted it.
@@ -39,9 +39,7 @@ pub(crate) async fn rejoin(
             Link::with_settings(&session.core, &request.name, known.unwrap_or_default()).await?;
         link.settings.source_cluster = link.layout(Some(Vec::new())).await?.cluster_id;
         let native = link.source.native()?;
-        link.check_cluster(
-            &native.call(&v1::ExportToMirrorRequest { users: false }).await?.cluster_id,
-        )?;
+        link.check_cluster(&native.call(&v1::ExportToMirrorRequest::default()).await?.cluster_id)?;
         let mirrors = native.call(&v1::DescribeMirrorsRequest::default()).await?.mirrors;
         let copies = find_copies(&cluster.machine(), &mirrors, &request)?;
         let settings = settings(&link, &copies, &request)?;
@@ -156,6 +154,9 @@ async fn follow(
     if !validate_only {
         link.change(MirrorChange::Put(settings)).await?;
         link.change(MirrorChange::Adopt(adopted)).await?;
+        for theirs in BTreeSet::from_iter(copies.values().map(|(theirs, _)| &theirs.name)) {
+            security::inherit(link, theirs).await?;
+        }
         for RejoinedTopic { name: topic, uncopied, .. } in
             response.topics.iter().filter(|topic| topic.refusal.is_empty())
         {
@@ -179,7 +180,7 @@ fn handover(copy: &MirrorTopic, partition: u32) -> Option<OffsetRange> {
     copy.partitions.get(partition as usize)?.handover
 }
 
-/// Why the two clusters would disagree about an offset or a key.
+/// Why the two clusters would disagree about an offset or a key, or a record would be lost.
 fn refusal(
     machine: &Machine,
     id: TopicId,
@@ -199,6 +200,15 @@ fn refusal(
             }
             Some(_) => {}
         }
+    }
+    let is_trimmed = |(range, theirs): (&OffsetRange, &v1::MirrorPartition)| {
+        range.start < range.end.min(theirs.log.unwrap_or_default().start)
+    };
+    if uncopied.iter().zip(&copy.partitions).any(is_trimmed) {
+        return Some(
+            "following the promoted topic's log start would delete records that were never copied"
+                .to_owned(),
+        );
     }
     let compaction = machine.topic_config(id)?.compaction;
     let is_keyed = compaction.is_some() || machine.topic(id)?.configs.is_versioned();

@@ -6,7 +6,7 @@ use tidelog_types::ErrorCode;
 use tracing::info;
 
 use crate::auth::{Operation, Resource};
-use crate::mirror::link::propose;
+use crate::mirror::link::{find, propose};
 use crate::mirror::status;
 use crate::request::at_most;
 use crate::security::audit::changes::Change;
@@ -59,7 +59,7 @@ pub(crate) async fn export(
     request: v1::ExportToMirrorRequest,
 ) -> Result<v1::ExportToMirrorResponse, Error> {
     session.authorize(Operation::Describe, Resource::Cluster)?;
-    if request.users {
+    if request.users || !request.copied_by.is_empty() {
         session.authorize_strictly(Operation::Alter)?;
         if !session.is_private() {
             return Err(invalid("users can be exported only over TLS"));
@@ -79,7 +79,14 @@ pub(crate) async fn export(
             .may_describe(Resource::Topic(&topic))
             .then_some(v1::ExportedQueue { queue: Some(name), topic })
     });
+    let temporary_topics = machine
+        .queues()
+        .all()
+        .filter(|queue| queue.owns_topic && (queue.owner.is_some() || queue.settings.auto_delete))
+        .filter_map(|queue| Some(machine.topic(queue.topic)?.name.to_string()))
+        .filter(|topic| session.may_describe(Resource::Topic(topic)));
     Ok(v1::ExportToMirrorResponse {
+        temporary_topics: temporary_topics.collect(),
         cluster_id: cluster.id.clone(),
         users: if request.users {
             machine.security().encode_without_acls().into()
@@ -87,5 +94,9 @@ pub(crate) async fn export(
             Default::default()
         },
         queues: queues.collect(),
+        copied: match request.copied_by.as_str() {
+            "" => Default::default(),
+            name => find(&machine, name)?.copied.encode().into(),
+        },
     })
 }

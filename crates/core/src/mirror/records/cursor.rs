@@ -203,7 +203,10 @@ impl Cursor {
         end: Offset,
     ) -> Result<bool, Error> {
         let page = Page::of(&self.core, data, anchor.offset, link.source.origin()).await?;
-        let found = page.digests_below(&self.core, end).await?;
+        let mut found = page.digests_below(&self.core, end).await?;
+        // Compaction may have removed the last tombstones here, but not yet at the source.
+        let compacted = self.partition.watermarks().progress.compaction.tombstones_to;
+        found.retain(|digest| !(anchor.offset.next()..compacted).contains(&digest.offset));
         let problem = match page.defect {
             None if page.next == anchor.offset => return Ok(false),
             Some(defect) if page.next == anchor.offset => defect,

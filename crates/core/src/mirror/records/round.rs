@@ -65,7 +65,8 @@ impl Round {
         let mut steps = Vec::new();
         for ((cursor, position), fetched) in ready.into_iter().zip(response.partitions.drain(..)) {
             let step = async move {
-                cursor.is_alone = false;
+                // A fetch of the anchor does not reach the next batch.
+                cursor.is_alone &= position.anchor.is_some();
                 let outcome =
                     in_time(async { cursor.advance(link, position, fetched?).await }).await;
                 cursor.finish(outcome);

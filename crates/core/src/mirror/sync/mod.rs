@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
-use tidelog_types::Offset;
 use tidelog_types::sync::MutexExt;
+use tidelog_types::{Offset, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
@@ -137,7 +137,7 @@ impl Job {
         let mut findings = Findings::default();
         let copy = async {
             let link = Link::open(core, name).await?;
-            let logs = logs(&link).await;
+            let logs = logs(&link).await?;
             let copied = offsets::copy(&link, &logs, groups, pass, &mut findings).boxed().await;
             findings.record(copied);
             if findings.problems.is_empty() {
@@ -188,17 +188,25 @@ fn add(lines: &mut Vec<String>, text: impl Display) {
     }
 }
 
-async fn logs(link: &Link) -> Logs {
+/// Leaves out the topics whose offsets may name other records at the source.
+async fn logs(link: &Link) -> Result<Logs, Error> {
     let ids = link.cluster.machine().mirrors().unpromoted(&link.name);
-    let topics = status::survey(&link.core, &link.cluster, "", &ids).await.topics.into_iter();
-    topics
+    let topics = status::survey(&link.core, &link.cluster, "", &ids).await.topics;
+    let layout = link.layout(Some(topics.iter().map(|topic| topic.name.clone()).collect())).await?;
+    let is_same = |topic: &v1::MirrorTopic| {
+        let source_id = topic.source_topic_id.parse().map_or(0, |TopicId(id)| id);
+        topic.state != status::STOPPED && layout.why_gone(&topic.name, source_id).is_none()
+    };
+    Ok(topics
+        .into_iter()
+        .filter(is_same)
         .map(|topic| {
             (
                 topic.name,
                 topic.partitions.iter().map(|partition| partition.log.map(Range::from)).collect(),
             )
         })
-        .collect()
+        .collect())
 }
 
 /// Compiles one of a mirror's patterns.

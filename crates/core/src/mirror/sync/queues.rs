@@ -37,7 +37,7 @@ pub(super) async fn copy(
     findings: &mut Findings,
 ) -> Result<(), Error> {
     let Ok(native) = link.source.native() else { return Ok(()) };
-    let exported = native.call(&ExportToMirrorRequest { users: false }).await?;
+    let exported = native.call(&ExportToMirrorRequest::default()).await?;
     link.check_cluster(&exported.cluster_id)?;
     let machine = link.cluster.machine();
     let mut earlier = std::mem::take(memory);

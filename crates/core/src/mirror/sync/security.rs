@@ -102,17 +102,59 @@ pub(in crate::mirror) async fn users(link: &Link) -> Result<Option<SecurityTable
     if !link.settings.copies_users {
         return Ok(None);
     }
-    let exported = link.source.native()?.call(&ExportToMirrorRequest { users: true }).await?;
+    let exported = link
+        .source
+        .native()?
+        .call(&ExportToMirrorRequest { users: true, ..Default::default() })
+        .await?;
     link.check_cluster(&exported.cluster_id)?;
     SecurityTables::decode(&exported.users).map(Some).map_err(failed)
+}
+
+/// After a rejoin, takes over the entries that the source's mirror `theirs` once copied from here.
+/// Otherwise a user that was deleted there during the outage would return with the failback.
+pub(in crate::mirror) async fn inherit(link: &Link, theirs: &str) -> Result<(), Error> {
+    let machine = link.cluster.machine();
+    let settings = &find(&machine, &link.name)?.settings;
+    if !settings.copies_users && !settings.copies_acls {
+        return Ok(());
+    }
+    let request = ExportToMirrorRequest { users: false, copied_by: theirs.to_owned() };
+    let exported = link.source.native()?.call(&request).await?;
+    link.check_cluster(&exported.cluster_id)?;
+    let copied = SecurityTables::decode(&exported.copied).map_err(failed)?;
+    for changes in shared(&copied, link.cluster.machine().security()).chunks(CHANGES_PER_COMMAND) {
+        link.change(MirrorChange::CopySecurity(changes.to_vec())).await?;
+    }
+    Ok(())
+}
+
+/// The changes that add what both tables have.
+fn shared(copied: &SecurityTables, local: &SecurityTables) -> Vec<SecurityChange> {
+    let local_acls = BTreeSet::from_iter(local.acls().iter());
+    let local_quotas = BTreeSet::from_iter(local.quotas());
+    let users = copied.users().filter(|(name, _)| local.user(name).is_some());
+    let tokens = copied.tokens().filter(|token| local.token(token.id) == Some(token));
+    let acls = copied.acls().iter().filter(|acl| local_acls.contains(acl));
+    let quotas = copied.quotas().filter(|quota| local_quotas.contains(quota));
+    users
+        .map(|(name, _)| SecurityChange::AddUser(name.to_owned()))
+        .chain(tokens.cloned().map(SecurityChange::AddToken))
+        .chain(acls.cloned().map(SecurityChange::AddAcl))
+        .chain(
+            quotas.map(|(key, user, value)| {
+                SecurityChange::SetQuota(user.to_owned(), key, Some(value))
+            }),
+        )
+        .collect()
 }
 
 impl Local<'_> {
     /// The changes that take a permission away come first, in case they need several commands.
     fn acl_changes(&self, source: &BTreeSet<Acl>) -> Vec<SecurityChange> {
         let all = BTreeSet::from_iter(self.all.acls().iter());
-        let copied = BTreeSet::from_iter(self.copied.acls().iter());
-        let added = source.iter().filter(|acl| !all.contains(acl) || !copied.contains(acl));
+
+        let added = source.iter().filter(|acl| !all.contains(acl));
         let added = added
             .map(|acl| (acl.permission == Permission::Allow, SecurityChange::AddAcl(acl.clone())));
         let removed = self.copied.acls().iter().filter(|acl| !source.contains(acl));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidelog_kafka::code;
 use tidelog_kafka::messages::DescribeConfigsRequest;
 use tidelog_kafka::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResult};
+use tidelog_proto::v1::ExportToMirrorRequest;
 use tidelog_state::metadata::{Command, ConfigChange, ConfigScope, Machine, MirrorChange};
 use tidelog_types::TopicId;
 use tracing::info;
@@ -55,13 +56,24 @@ pub(in crate::mirror) async fn plan(
 ) -> Result<Vec<Planned>, Error> {
     let machine = link.cluster.machine();
     let mut selected = select(link, &machine, layout, findings)?;
+    if let Ok(native) = link.source.native() {
+        for name in native.call(&ExportToMirrorRequest::default()).await?.temporary_topics {
+            if selected.get(&name).is_some_and(|topic| topic.local.is_none()) {
+                selected.remove(&name);
+                findings.note("exclusive and auto-delete queues are not copied");
+            }
+        }
+    }
     let names: Vec<_> = selected.keys().cloned().collect();
     let mut planned = Vec::new();
     let mut lacking = BTreeSet::new();
     for names in names.chunks(TOPICS_PER_REQUEST) {
         for result in describe_configs(link, layout, names).await? {
             let Some(mut topic) = selected.remove(&result.resource_name) else { continue };
-            if result.error_code != code::NONE {
+            if result.error_code == code::UNKNOWN_TOPIC_OR_PARTITION {
+                // The same broker has just listed the topic, so it was deleted since.
+                continue;
+            } else if result.error_code != code::NONE {
                 findings.record(check(
                     result.error_code,
                     format_args!("describe the configs of topic {}", topic.name),

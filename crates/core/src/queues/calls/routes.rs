@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::future::{BoxFuture, FutureExt, try_join_all};
 use tidelog_proto::v1::Record;
 use tidelog_state::metadata::{Hop, QueueTables};
+use tidelog_state::partition::WriteMode;
 use tidelog_types::ErrorCode;
 
 use super::exchanges::no_exchange;
@@ -13,6 +14,7 @@ use crate::Error;
 use crate::auth::Operation;
 use crate::limits::{EXTRA_KEY_WORDS_MAX, EXTRA_KEYS_MAX};
 use crate::partition::headers::text_header;
+use crate::partition::read_only;
 use crate::queues::{CC, QualifiedName, Queue, ROUTING_KEY};
 use crate::security::permit::Route;
 
@@ -82,6 +84,7 @@ impl Routes {
         }
         self.targets.iter().try_for_each(|(target, route)| {
             target.permit(*route)?;
+            check_writable(target)?;
             target.accept(record.clone()).map(drop)
         })
     }
@@ -97,6 +100,7 @@ impl Routes {
             // A refused message reaches no queue at all.
             let permits = self.targets.iter().map(|(target, route)| target.permit(*route));
             let permits = permits.collect::<Result<Vec<_>, _>>()?;
+            self.targets.iter().try_for_each(|(target, _)| check_writable(target))?;
             let mut sends = Vec::new();
             for ((target, _), permit) in self.targets.iter().zip(permits) {
                 let sent = target.enqueue(Ok(permit), || target.accept(record.clone())).await;
@@ -110,6 +114,16 @@ impl Routes {
             }
             Ok((!sends.is_empty()).then(|| try_join_all(sends).map(|sent| sent.map(drop)).boxed()))
         })
+    }
+}
+
+/// The partition would refuse the record too, but only after other queues have stored it.
+fn check_writable(queue: &QueueHandle) -> Result<(), Error> {
+    let machine = queue.target.cluster.machine();
+    let topic = queue.queue().topic;
+    match machine.mirrors().mode(topic) {
+        Some(wanted) if wanted.mode != WriteMode::Writable => Err(read_only(&machine, topic)),
+        _ => Ok(()),
     }
 }
 

@@ -134,6 +134,11 @@ impl ActiveQueue {
         let done = |result: Result<(), Error>| Body::Ready(result.map(|()| results(Vec::new())));
         // Consumers repeat their attachment every few seconds. That must not wake an idle partition.
         let is_heartbeat = matches!(&operation, Operation::Inspect(inspect) if inspect.attach != 0);
+        if matches!(operation, Operation::Purge(_) | Operation::PurgeBefore(_) | Operation::Seek(_))
+            && let Err(refusal) = cx.cluster.machine().refuse_mirror(self.backlog.queue().topic)
+        {
+            return drop(reply.send(Err(crate::cluster::rejected(refusal))));
+        }
         let body = match operation {
             Operation::Lease(lease) => {
                 return self.request_lease(cx, lease, reply, responses).await;

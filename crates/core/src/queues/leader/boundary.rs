@@ -72,7 +72,11 @@ impl Context {
     /// An offset before which no transaction has begun that is still open at `offset`.
     async fn search_start(&self, offset: Offset) -> Result<Offset, Error> {
         let progress = self.partition.watermarks().progress;
-        let offsets = progress.high_watermark.0 - progress.log_start.0;
+        let offsets = self
+            .partition
+            .write_state()
+            .gaps
+            .records_in(progress.log_start..progress.high_watermark);
         let bytes_per_offset = self.partition.log_bytes() / offsets.max(1);
         let distance_max = SEARCH_BYTES_MAX / bytes_per_offset.max(1);
         let earliest = Offset(offset.0.saturating_sub(distance_max)).max(progress.log_start);

@@ -46,12 +46,18 @@ impl SecurityTables {
     /// Encodes the users, tokens and quotas for a mirror in another cluster.
     #[must_use]
     pub fn encode_without_acls(&self) -> Vec<u8> {
+        Self { acls: Default::default(), ..self.clone() }.encode()
+    }
+
+    /// Encodes all tables.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(1);
-        write_tables(&mut writer, &Self { acls: Default::default(), ..self.clone() });
+        write_tables(&mut writer, self);
         writer.finish()
     }
 
-    /// The inverse of [`SecurityTables::encode_without_acls`].
+    /// The inverse of [`SecurityTables::encode`].
     ///
     /// # Errors
     /// If the bytes are malformed or have a newer format version.

@@ -114,6 +114,7 @@ async fn copy(
     subjects::copy(client, source, target).await?;
     readers.commit(client, target, &counts).await?;
     destination::restore_configs(client, target, &own_configs(source)).await?;
+    readers.finish_queues(client, target).await?;
     Ok((counts.iter().sum(), readers))
 }
 

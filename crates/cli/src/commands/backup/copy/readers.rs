@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use tidelog_client::Client;
 use tidelog_client::admin::OffsetAt;
+use tidelog_client::queue::NewQueue;
+use tidelog_client::{Client, Position};
 use tidelog_types::{Offset, TopicName};
 
 use crate::commands::backup::{CopyArgs, groups_of, stored};
@@ -26,6 +27,7 @@ pub(super) enum Start {
 pub(super) struct Readers {
     pub(super) starts: BTreeMap<String, Start>,
     pub(super) warnings: Vec<String>,
+    has_queues: bool,
 }
 
 impl Readers {
@@ -35,6 +37,7 @@ impl Readers {
         let mut readers = Self::default();
         let mut obstacles = readers.add_groups(client, source).await?;
         for queue in client.list_queues().await?.iter().filter(|queue| queue.topic == *source) {
+            readers.has_queues = true;
             let name = label(&queue.name, &queue.namespace);
             readers.warnings.push(format!(
                 "queue {name} stays on {source}: create its successor at the end of {target}"
@@ -109,6 +112,29 @@ impl Readers {
             for (_, committed) in client.admin().commit_group_offsets(group, offsets).await? {
                 committed?;
             }
+        }
+        Ok(())
+    }
+
+    /// Marks the copy of a queue's topic as used. The first queue of an unused topic with
+    /// `queue.protection` gets all its records, and AMQP and SQS clients cannot choose another start.
+    pub(super) async fn finish_queues(
+        &self,
+        client: &Client,
+        target: &TopicName,
+    ) -> Result<(), Failure> {
+        if self.has_queues {
+            let queue =
+                client.queue(format!("copy-{}", client.admin().describe_topic(target).await?.id));
+            queue
+                .create(
+                    NewQueue::new()
+                        .topic(target.as_str())
+                        .start(Position::Latest)
+                        .discard_dead_letters(),
+                )
+                .await?;
+            queue.delete().await?;
         }
         Ok(())
     }
