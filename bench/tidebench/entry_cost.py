@@ -11,15 +11,15 @@ from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
-from .options import REPOSITORY
+from .options import CACHE
 from .peers.kafka_load import build_load
 from .peers.tidelog import TidelogKafkaCluster
-from .processes import Process, run_tool
+from .processes import run_tool
 from .workloads import Workload
 
 LOAD = Workload(partitions=1, rate=40, producers=1, linger_ms=0)
 LOAD_S = 10
-CACHE = REPOSITORY / "target" / "bench"
+
 # The column that each of callgrind's events, or each call of a function, counts toward.
 EVENTS = {"Ir": "Instructions", "sysCount": "System calls"}
 CALLS = {
@@ -37,11 +37,10 @@ COLUMNS = list(dict.fromkeys([*EVENTS.values(), *CALLS.values()]))
 class ProfiledCluster(TidelogKafkaCluster):
     """Three brokers under callgrind."""
 
-    def start_server(self, name: str) -> None:
+    def server_command(self, name: str) -> list[str | Path]:
         callgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--separate-recs=1"]
         output = ["--compress-strings=no", f"--callgrind-out-file={self.data / name}.out"]
-        server = [self.program, "server", "-c", self.data / f"{name}.toml"]
-        self.servers[name] = Process([*callgrind, *output, *server], self.data / f"{name}.log")
+        return [*callgrind, *output, *super().server_command(name)]
 
     def zero(self) -> None:
         """Starts a period."""

@@ -8,6 +8,7 @@ from .figures import FIGURES
 from .peers import NAMES
 
 REPOSITORY = Path(__file__).resolve().parents[2]
+CACHE = REPOSITORY / "target" / "bench"
 
 EPILOGUE = """\
 exit codes: 0 everything was measured; 1 nothing was; 2 usage; 3 some peer or figure is missing or
@@ -76,7 +77,7 @@ def parse(words):
         help="dist build of tidelog (default: target/dist/tidelog)")
     add("--baseline", type=Path, metavar="TIDELOG",
         help="also measure this build of tidelog, such as the last release")
-    add("--cache", type=Path, default=target / "bench",
+    add("--cache", type=Path, default=CACHE,
         help="where the peers are kept once fetched (default: target/bench)")
     add("--out", type=Path, default=target / "bench" / "results",
         help="where results go (default: target/bench/results)")

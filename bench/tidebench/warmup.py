@@ -34,7 +34,7 @@ class WarmUp:
     def ensure(self, load: str, trial: Callable[[], float]) -> bool:
         """Runs trials of `load` until the cluster is warm for it. Returns whether it is."""
         costs = self.costs.setdefault(load, [])
-        # Kafka is slower after it has been idle, so every turn starts with a trial.
+        # Kafka is slower after it has been idle, so a trial precedes every measurement.
         costs.append(trial())
         while not self.is_warm(costs) and len(costs) < TRIALS_MAX:
             costs.append(trial())

@@ -191,9 +191,11 @@ class TidelogKafkaCluster(KafkaProtocolCluster):
         run_tool([self.program, "cluster", "health", "--exit-when-healthy", "-b", bootstrap],
                  START_WITHIN_S)
 
+    def server_command(self, name):
+        return [self.program, "server", "-c", self.data / f"{name}.toml"]
+
     def start_server(self, name):
-        command = [self.program, "server", "-c", self.data / f"{name}.toml"]
-        self.servers[name] = Process(command, self.data / f"{name}.log")
+        self.servers[name] = Process(self.server_command(name), self.data / f"{name}.log")
 
 
 class TidelogCluster(Cluster):
