@@ -44,6 +44,11 @@ pub(crate) fn host(id: u32) -> String {
     format!("broker-{id}")
 }
 
+/// The rack of a broker. Each has its own, so racks never restrict where a replica may go.
+pub(crate) fn rack(id: u32) -> String {
+    format!("rack-{id}")
+}
+
 /// Returns the bootstrap addresses: the initial brokers and those known to have `joined`.
 pub(crate) fn bootstrap(plan: &Plan, joined: &BTreeSet<u32>, port: u16) -> Vec<String> {
     let all: BTreeSet<u32> = plan.first_ids().chain(joined.iter().copied()).collect();
@@ -97,6 +102,8 @@ impl Storm {
 pub(crate) struct Machine {
     /// The broker's id.
     pub(crate) id: u32,
+    /// The name of its host.
+    pub(crate) name: String,
     pub(crate) disk: TracedDisk,
     pub(crate) flusher: Arc<SimFlusher>,
     pub(crate) clock: SimClock,
@@ -121,17 +128,28 @@ impl Machine {
     /// Adds the machines of `plan` to `sim`, each with an empty disk. Only the initial brokers
     /// start running.
     pub(crate) fn all(plan: &Plan, sim: &mut Sim<'_>, storms: &Storms, trace: &Trace) -> Vec<Self> {
-        let machines = plan.ids().map(|id| Self::new(plan, id, sim, storms.clone(), trace));
+        let machines = plan.ids().map(|id| {
+            Self::new(plan, host(id), config(id, plan, host), sim, storms.clone(), trace)
+        });
         let mut machines: Vec<_> = machines.collect();
         let first = plan.brokers as usize;
         machines[first..].iter_mut().for_each(|machine| machine.take_away(sim));
         machines
     }
 
-    fn new(plan: &Plan, id: u32, sim: &mut Sim<'_>, storms: Storms, trace: &Trace) -> Self {
-        let name = host(id);
+    /// Adds the host `name` to `sim`, and starts its broker.
+    pub(crate) fn new(
+        plan: &Plan,
+        name: String,
+        config: Settings,
+        sim: &mut Sim<'_>,
+        storms: Storms,
+        trace: &Trace,
+    ) -> Self {
+        let id = config.broker().0;
         let machine = Self {
             id,
+            name: name.clone(),
             disk: TracedDisk::new(&name, trace.clone()),
             flusher: SimFlusher::new(Dice::new(plan.seed, &name), plan.flush_ms_max),
             index: IndexStore::new(plan.seed, &name),
@@ -145,7 +163,7 @@ impl Machine {
             gave_up: Arc::default(),
         };
         let (machine_of_host, seed) = (machine.clone(), plan.seed);
-        let config = config(id, plan);
+
         let (lives, trace) = (AtomicU64::new(0), trace.clone());
         sim.host(name.clone(), move || {
             let life = lives.fetch_add(1, Ordering::Relaxed);
@@ -172,7 +190,7 @@ impl Machine {
     /// Kills the process if it is running.
     pub(crate) fn kill(&mut self, sim: &mut Sim<'_>) {
         if std::mem::take(&mut self.runs) {
-            sim.crash(host(self.id));
+            sim.crash(self.name.as_str());
             self.disk.kill();
             self.hurt = false;
         }
@@ -181,7 +199,7 @@ impl Machine {
     /// Cuts the power. `plan` decides what happens to unsynced data.
     pub(crate) fn lose_power(&mut self, sim: &mut Sim<'_>, plan: CrashPlan) {
         if std::mem::take(&mut self.runs) {
-            sim.crash(host(self.id));
+            sim.crash(self.name.as_str());
             self.disk.lose_power(plan);
             self.hurt = false;
         }
@@ -226,19 +244,20 @@ impl Machine {
     /// Starts the process, unless it is running or the machine does not exist.
     pub(crate) fn start(&mut self, sim: &mut Sim<'_>) {
         if self.is_there && !std::mem::replace(&mut self.runs, true) {
-            sim.bounce(host(self.id));
+            sim.bounce(self.name.as_str());
         }
     }
 }
 
 /// Returns the configuration of broker `id`. Initial brokers bootstrap the cluster and the others
-/// join it.
-fn config(id: u32, plan: &Plan) -> Settings {
+/// join it. `host` names the hosts of its cluster.
+pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings {
     let at = |host: &str, port| HostPort { host: host.to_owned(), port };
     let initial = |id| InitialBroker { id: BrokerId(id), address: at(&host(id), 7171) };
     let mut config = Config {
         broker_id: Some(id),
         data_dir: PathBuf::from(DATA_DIR),
+        rack: plan.racks.then(|| rack(id)),
         initial_brokers: plan.first_ids().map(initial).collect(),
         ..Config::default()
     };
@@ -275,7 +294,8 @@ fn config(id: u32, plan: &Plan) -> Settings {
     settings.replacement.bootstrap_wait = Some(Span::ms(0));
     // Brokers use the journal always, only while several partitions are written, or never.
     settings.journal.partitions_min = (id + plan.brokers + plan.partitions) % 3;
-    if plan.kafka.is_some() {
+    settings.mirror.sources_dir = Some(concat!(env!("CARGO_MANIFEST_DIR"), "/sources").into());
+    if plan.kafka.is_some() || plan.mirror {
         settings.kafka.bind = Some(at("0.0.0.0", kafka::PORT));
         settings.security.insecure = true;
         settings.kafka.advertised = Some(at(&host(id), kafka::PORT));

@@ -109,6 +109,8 @@ pub(crate) struct History {
     pub(crate) queues: Figures,
     /// What the clients of the versioned topic did.
     pub(crate) keys: Figures,
+    /// What happened to the mirror.
+    pub(crate) mirror: Figures,
     /// Cluster membership changes.
     pub(crate) changes: Changes,
     /// What the Kafka clients did.

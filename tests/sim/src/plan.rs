@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tidelog_types::TopicId;
 
-use crate::cluster::REPLICAS;
+use crate::cluster::{REPLICAS, rack};
 use crate::dice::Dice;
 use crate::faults::{Fault, Kind};
 use crate::kafka::Roles;
@@ -105,6 +105,10 @@ pub(crate) struct Plan {
     pub(crate) combined: bool,
     /// Whether that queue is the main workload.
     pub(crate) has_only_combined: bool,
+    /// Whether brokers and clients have racks, so that followers serve reads.
+    pub(crate) racks: bool,
+    /// Whether a second cluster mirrors this one.
+    pub(crate) mirror: bool,
     /// The maximum pause between a producer's rounds.
     pub(crate) pause_ms_max: u64,
     /// The interval between liveness probes of a peer.
@@ -131,6 +135,7 @@ impl Plan {
         (self.groups, self.views, self.trims, self.transactions) = (false, false, false, false);
         (self.queues, self.keys, self.kafka) = (true, false, None);
         self.combined = false;
+        self.mirror = false;
         (self.producers, self.partitions, self.records_per_second) = (1, 1, 25);
     }
 
@@ -146,6 +151,19 @@ impl Plan {
         self.focus_on_queues();
         (self.queues, self.combined, self.records_per_second) = (false, true, 2);
         self.has_only_combined = true;
+    }
+
+    /// Keeps the cluster and the faults, but runs only a mirror and a light load of plain records.
+    pub(crate) fn focus_on_mirror(&mut self) {
+        self.focus_on_queues();
+        self.queues = false;
+        self.mirror = true;
+    }
+
+    /// The rack of the client `name`, which is that of one broker. It is empty without racks.
+    pub(crate) fn rack_of_client(&self, name: &str) -> String {
+        let broker = Dice::new(self.seed, name).within(1..u64::from(self.machines()) + 1);
+        if self.racks { rack(broker as u32) } else { String::new() }
     }
 
     /// Derives the plan for `seed` with a load of duration `length`. `calm` disables faults.
@@ -188,6 +206,8 @@ impl Plan {
             has_only_keys: false,
             combined: Dice::new(seed, "combined").percent(25),
             has_only_combined: false,
+            racks: Dice::new(seed, "racks").percent(40),
+            mirror: Dice::new(seed, "mirror").percent(20),
             latency_ms_max: dice.pick(&[2, 5, 20]),
             flush_ms_max: dice.pick(&[1, 5, 20]),
             heal,

@@ -49,6 +49,9 @@ struct Arguments {
     /// Like --only-queues, for a queue whose topic also has transactions, retention and more
     #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys"])]
     only_combined: bool,
+    /// Like --only-queues, for a second cluster with a mirror, a failover and a failback
+    #[arg(long, conflicts_with_all = ["canaries", "report", "only_queues", "only_keys", "only_combined", "replace", "every_workload"])]
+    only_mirror: bool,
     /// Wipe a disk in every seed, and replace that broker under further faults
     #[arg(long, conflicts_with_all = ["canaries", "report", "calm", "only_queues", "only_keys", "only_combined"])]
     replace: bool,
@@ -109,6 +112,7 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
     let flag = arguments.only_queues.then_some("--only-queues");
     let flag = flag.or(arguments.only_keys.then_some("--only-keys"));
     let flag = flag.or(arguments.only_combined.then_some("--only-combined"));
+    let flag = flag.or(arguments.only_mirror.then_some("--only-mirror"));
     let flag = flag.or(arguments.replace.then_some("--replace"));
     let outcome = range::run(seeds, arguments.seconds, flag, jobs);
     let (code, missing) = (outcome.tell(), workloads::missing(&outcome.figures()));
@@ -134,6 +138,8 @@ fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
         plan.focus_on_keys();
     } else if arguments.only_combined {
         plan.focus_on_combined();
+    } else if arguments.only_mirror {
+        plan.focus_on_mirror();
     } else if arguments.replace {
         plan.add_replacement();
     }

@@ -15,6 +15,7 @@ use crate::figures::Figures;
 use crate::grouping::MEMBERS;
 use crate::history::{Changes, Shared, Shown, Violation};
 use crate::invariants::{self, replicas_agree, rot_is_found};
+use crate::mirroring::Standby;
 use crate::observer::Observer;
 use crate::plan::Plan;
 use crate::recovering::WorstDay;
@@ -81,6 +82,8 @@ pub(crate) struct Report {
     queues: Figures,
     /// What the clients of the versioned topic did.
     keys: Figures,
+    /// What happened to the mirror.
+    mirror: Figures,
     /// The Raft groups in which a torn tail still blocked an election after healing.
     excused_waits: u64,
     /// The optional workloads and scenarios of the run.
@@ -111,6 +114,7 @@ impl Report {
         figures.add(self.transactions.clone());
         figures.add(self.queues.clone());
         figures.add(self.keys.clone());
+        figures.add(self.mirror.clone());
         // The report needs these figures even if no seed had Kafka clients.
         figures.count("Kafka records acked", 0);
         figures.count("Kafka records read", 0);
@@ -254,6 +258,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         transactions: history.transactions.figures.clone(),
         queues: history.queues.clone(),
         keys: history.keys.clone(),
+        mirror: history.mirror.clone(),
         has_only_keys: plan.has_only_keys,
         has_only_combined: plan.has_only_combined,
         excused_waits: history.torn_tail_waits.count(),
@@ -324,6 +329,9 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
         if stage.plan.combined {
             clients.spawn_local(stage.clone().run_combined());
         }
+        if stage.plan.mirror {
+            clients.spawn_local(stage.clone().run_mirror());
+        }
         if stage.plan.transactions {
             clients.spawn_local(stage.clone().run_transactions());
         }
@@ -343,6 +351,7 @@ fn run_load(
 ) -> Result<(), String> {
     let plan = &stage.plan;
     let mut healed = false;
+    let mut standby = plan.mirror.then(|| Standby::new(plan, sim, &stage.trace));
     loop {
         let now = sim.elapsed();
         observer.step(now);
@@ -360,7 +369,11 @@ fn run_load(
         if let Some(roster) = &plan.roster {
             roster.step(now, sim, machines, stage);
         }
+        if let Some(standby) = &mut standby {
+            standby.step(now, sim, stage);
+        }
         if sim.step().map_err(|err| err.to_string())? {
+            standby.into_iter().for_each(|standby| standby.stop(sim));
             return Ok(());
         }
     }

@@ -87,7 +87,8 @@ impl Stage {
             let env = surroundings::of_client(dice.roll(), network.clone());
             let joined = self.history.lock().changes.bootstrap.clone();
             let bootstrap = cluster::bootstrap(&self.plan, &joined, cluster::GRPC_PORT);
-            match Client::builder(bootstrap).environment(env).connect().await {
+            let builder = Client::builder(bootstrap).rack(self.plan.rack_of_client(name));
+            match builder.environment(env).connect().await {
                 Ok(client) => return client,
                 Err(err) => self.trace.line(format_args!("client {name} {err}")),
             }

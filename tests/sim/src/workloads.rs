@@ -8,7 +8,7 @@ use crate::recovering::WorstDay;
 /// A name, with a function that tells whether a plan has the workload.
 type Workload = (&'static str, fn(&Plan) -> bool);
 
-const ALL: [Workload; 17] = [
+const ALL: [Workload; 19] = [
     ("Consumer groups", |plan| plan.groups),
     ("Compaction", |plan| plan.views),
     ("Trims", |plan| plan.trims),
@@ -20,6 +20,8 @@ const ALL: [Workload; 17] = [
     ("Kafka classic groups", |plan| has_kafka_group(plan, Protocol::Classic)),
     ("Kafka KIP-848 groups", |plan| has_kafka_group(plan, Protocol::Consumer)),
     ("Kafka transactions", |plan| plan.transactions && plan.kafka.is_some()),
+    ("Follower reads", |plan| plan.racks),
+    ("Mirroring", |plan| plan.mirror),
     ("Reassignment", |plan| plan.moves),
     ("Membership changes", |plan| plan.roster.is_some()),
     ("Replacement in place", |plan| plan.replacement.is_some()),

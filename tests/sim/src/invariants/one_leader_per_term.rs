@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 const LED: &str = "became leader ";
 
 pub(crate) fn check(trace: &str) -> Result<(), String> {
-    let mut leaders: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut leaders = BTreeMap::new();
     for line in trace.lines().filter(|line| line.contains(LED)) {
         let host = line.split("name=\"").nth(1).and_then(|rest| rest.split('"').next());
         let led = line.split(LED).nth(1);
         let (Some(host), Some(led)) = (host, led) else {
             return Err(format!("a line of a leader without its host: {line}"));
         };
-        let before = leaders.insert(led, host);
+        let cluster = host.split('-').next();
+        let before = leaders.insert((cluster, led), host);
         if let Some(before) = before.filter(|before| *before != host) {
             return Err(format!("{before} and {host} led {led}"));
         }

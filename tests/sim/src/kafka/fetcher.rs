@@ -20,8 +20,10 @@ use tidelog_kafka::{ApiKey, code};
 use tidelog_types::batch::{self, BatchKind, BatchView};
 use tokio::time::sleep;
 
+use super::PORT;
 use super::client::{BACKOFF, Client, Leader, REQUEST_TIMEOUT};
 use super::fetch_session::FetchSession;
+use crate::cluster::host;
 use crate::dice::Dice;
 use crate::history::Place;
 use crate::workload::Failure;
@@ -61,6 +63,8 @@ pub(super) struct Fetcher<'a> {
     /// Whether the last poll left records unread.
     is_behind: bool,
     polls: usize,
+    /// The followers that the leaders have named, by partition (KIP-392).
+    read_replicas: BTreeMap<i32, u32>,
     /// The session with each broker, by its address, or `None` if this fetcher uses no sessions.
     sessions: Option<RefCell<BTreeMap<String, FetchSession>>>,
 }
@@ -73,6 +77,7 @@ impl<'a> Fetcher<'a> {
             min_bytes: dice.pick(&[1, 1, 2_000]),
             max_bytes: dice.pick(&[32 << 10, 50 << 20]),
             isolation_level: dice.pick(&[0, 1]),
+            rack_id: client.stage.plan.rack_of_client(&client.name),
             ..Default::default()
         };
         let partition_max_bytes = dice.pick(&[16 << 10, 1 << 20]);
@@ -85,6 +90,7 @@ impl<'a> Fetcher<'a> {
             partition_max_bytes,
             is_behind: false,
             polls: 0,
+            read_replicas: BTreeMap::new(),
             sessions,
         }
     }
@@ -110,7 +116,7 @@ impl<'a> Fetcher<'a> {
         self.positions.iter().map(|(partition, at)| (*partition, at.offset)).collect()
     }
 
-    /// Sends one fetch request to each leader, and returns the records.
+    /// Sends one fetch request to each leader or read replica, and returns the records.
     pub(super) async fn poll(&mut self) -> Vec<(Place, String)> {
         let mut partitions: Vec<_> = self.positions.keys().copied().collect();
         if partitions.is_empty() {
@@ -120,8 +126,17 @@ impl<'a> Fetcher<'a> {
         // Rotate the order, so that the response's size limit starves no partition (KIP-74).
         self.polls += 1;
         partitions.rotate_left(self.polls % self.positions.len());
-        let leaders = self.client.by_leader(&partitions).await;
-        let fetched = join_all(leaders.iter().map(|(address, led)| self.fetch(address, led))).await;
+        let (near, led): (Vec<_>, Vec<_>) =
+            partitions.iter().partition(|partition| self.read_replicas.contains_key(partition));
+        let mut brokers = self.client.by_leader(&led).await;
+        for partition in near {
+            let address = format!("{}:{PORT}", host(self.read_replicas[&partition]));
+            brokers.entry(address).or_default().push(partition);
+        }
+        let fetched = join_all(brokers.iter().map(|(address, led)| self.fetch(address, led))).await;
+        for (failed, _) in brokers.values().zip(&fetched).filter(|(_, data)| data.is_none()) {
+            self.read_replicas.retain(|partition, _| !failed.contains(partition));
+        }
         self.is_behind = false;
         let mut records = Vec::new();
         for (data, leader_epoch) in fetched.into_iter().flatten().flatten() {
@@ -138,7 +153,9 @@ impl<'a> Fetcher<'a> {
         let mut partitions = Vec::new();
         for &partition in led {
             let current_leader_epoch = self.client.leader_epoch(partition);
-            self.validate(address, partition, current_leader_epoch).await?;
+            if !self.read_replicas.contains_key(&partition) {
+                self.validate(address, partition, current_leader_epoch).await?;
+            }
             partitions.push(FetchPartition {
                 partition,
                 current_leader_epoch,
@@ -242,8 +259,14 @@ impl<'a> Fetcher<'a> {
         }
         if !self.client.succeeded(ApiKey::Fetch, data.error_code, &READ_RETRIABLE) {
             let (id, epoch) = (data.current_leader.leader_id, data.current_leader.leader_epoch);
+            self.read_replicas.remove(&partition);
             self.client.redirect(partition, Some(Leader { id, epoch }));
             return Ok(());
+        }
+        if let Ok(follower) = u32::try_from(data.preferred_read_replica) {
+            self.read_replicas.insert(partition, follower);
+        } else if self.read_replicas.contains_key(&partition) {
+            self.client.count("fetches from followers", 1);
         }
         let at = self.positions.get_mut(&partition).ok_or("the partition was not requested")?;
         at.validated_epoch = at.validated_epoch.max(leader_epoch);
