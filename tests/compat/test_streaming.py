@@ -80,6 +80,16 @@ class Pipeline:
         self.cluster.start(broker)
         self.cluster.wait_until_healthy()
 
+    def move(self, cluster: Cluster, promote: Callable[[], object]) -> None:
+        """Pauses the payments for `promote`, and continues them in `cluster`."""
+        self.close()
+        promote()
+        self.cluster = cluster
+        self.rdkafka = Rdkafka(cluster.bootstrap)
+        self._stop.clear()
+        self._payer = threading.Thread(target=self._pay)
+        self._payer.start()
+
     def finish(self, rule: Callable[[list[str]], list[str]]) -> str:
         """Stops the payments, and compares the committed output with the offline answer."""
         assert self.worker

@@ -41,6 +41,7 @@ UNKNOWN_GROUP = Case({"group_id": "missing"}, Code.NOT_FOUND, "GROUP_ID_NOT_FOUN
 UNKNOWN_TRANSACTIONAL_ID = Case(
     {"transactional_id": "missing"}, Code.NOT_FOUND, "TRANSACTIONAL_ID_NOT_FOUND"
 )
+UNKNOWN_MIRROR = Case({"name": "missing"}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND")
 UNKNOWN_QUEUE = Case({"queue": {"name": "missing"}}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND")
 UNKNOWN_SUBJECT = Case({"subject": "missing"}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND")
 # Every value of the request's fields is valid.
@@ -119,6 +120,16 @@ CASES = {
     "MetadataService.DescribeCluster": EMPTY_REQUEST,
     "MetadataService.DescribeTopics": unknown_topic({"topics": ["missing"]}, Code.OK),
     "MetadataService.ListTopics": invalid({"max_topics": 2**31}),
+    "MirrorService.ChangeMirror": invalid({"name": "no-action"}),
+    "MirrorService.CreateMirror": invalid({"name": "../outside"}),
+    "MirrorService.DescribeMirrors": UNKNOWN_MIRROR,
+    "MirrorService.ExportToMirror": Case(
+        {"copied_by": "missing"}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND"
+    ),
+    "MirrorService.PromoteMirror": UNKNOWN_MIRROR,
+    "MirrorService.RejoinMirror": invalid({}),
+    "MirrorService.SetTopicMode": unknown_topic({"topics": ["missing"]}),
+    "MirrorService.VerifyMirror": UNKNOWN_MIRROR,
     "QueueBackupService.ExportQueue": UNKNOWN_QUEUE,
     "QueueBackupService.ImportQueue": invalid({}),
     "QueueService.CreateQueue": Case(

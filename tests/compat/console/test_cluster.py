@@ -15,6 +15,7 @@ EMPTY_PAGES = {
     "/queues": "No queues yet",
     "/operations": "No partition is moving",
     "/operations/transactions": "No open transactions",
+    "/operations/mirrors": "No mirrors",
     "/operations/users": "No users",
     "/operations/acls": "No ACLs",
     "/nowhere": "there is nothing at this URL",

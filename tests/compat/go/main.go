@@ -2,6 +2,7 @@
 //
 //	service SCENARIO BOOTSTRAP VERSION TOPIC GROUP
 //	service teller BOOTSTRAP TRANSFERS LEDGER GROUP ID
+//	service tail BOOTSTRAP TOPIC GROUP RACK
 package main
 
 import (
@@ -21,6 +22,10 @@ func main() {
 	name, brokers, args := os.Args[1], strings.Split(os.Args[2], ","), os.Args[3:]
 	if name == "teller" {
 		runTeller(brokers, args[0], args[1], args[2], args[3])
+		return
+	}
+	if name == "tail" {
+		runTail(brokers, args[0], args[1], args[2])
 		return
 	}
 	scenarios[name](scenario{brokers: brokers, version: args[0], topic: args[1], group: args[2]})

@@ -20,6 +20,12 @@ class Cli:
     def succeeds(self, *args: str | int) -> bool:
         return run([*self.command, *args], check=False).returncode == 0
 
+    def error(self, *args: str | int, stdin: str = "") -> str:
+        """Returns the output of a command that must fail, on one line."""
+        done = run([*self.command, *args], stdin, check=False)
+        assert done.returncode != 0, done.stdout
+        return " ".join((done.stdout + done.stderr).split())
+
     def query(self, *args: str | int) -> Any:
         """Returns the item or items of a command's JSON output."""
         output = json.loads(self.run(*args, "-o", "json"))

@@ -1,10 +1,12 @@
 """Clusters of Tidelog and of Apache Kafka on loopback, behind one interface."""
 
+import re
 import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
+from urllib.request import urlopen
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
@@ -103,6 +105,14 @@ class Tidelog(Cluster):
         # Kafka's metadata hides the coordinators, and lists a replica that is still catching up.
         wait_until(self._is_healthy, "a healthy cluster")
 
+    def metric(self, name: str, *brokers: int) -> float:
+        """Sums a metric over its labels, and over the given or all brokers."""
+        urls = (
+            f"http://{self.listeners['http'][broker]}/metrics" for broker in brokers or self.ids
+        )
+        pages = "".join(urlopen(url, timeout=TIMEOUT_S).read().decode() for url in urls)
+        return sum(map(float, re.findall(rf"^{name}(?:{{.*}})? (.+)$", pages, re.MULTILINE)))
+
     def _is_healthy(self) -> bool:
         return self.cli.succeeds("cluster", "health")
 
@@ -152,8 +162,12 @@ offsets.topic.num.partitions=4
 group.initial.rebalance.delay.ms=0
 group.consumer.min.heartbeat.interval.ms=1000
 group.consumer.heartbeat.interval.ms=1000
+{self._overrides(broker)}
 """)
         run([*self._java, "kafka.tools.StorageTool", "format", "-t", self.CLUSTER_ID, "-c", config])
+
+    def _overrides(self, broker: int) -> str:
+        return ""
 
     def _command(self, broker: int) -> Command:
         return [*self._java, "kafka.Kafka", self.folder / f"broker{broker}.properties"]

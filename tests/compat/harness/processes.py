@@ -138,6 +138,9 @@ class Process:
         assert self._child.stdin
         self._child.stdin.close()
 
+    def signal(self, number: int) -> None:
+        self._child.send_signal(number)
+
     def cpu_seconds(self) -> float:
         """Returns the user and system time used so far. Linux only."""
         fields = Path(f"/proc/{self._child.pid}/stat").read_text().rpartition(")")[2].split()

@@ -41,3 +41,25 @@ def write_scripts(installed: Installed, folder: Path) -> Path:
         script.write_text(f'#!/bin/sh\nexec {shlex.join(map(str, command))} "$@"\n')
         script.chmod(0o755)
     return folder
+
+
+def mirror_maker_config(source: str, target: str, topics: str, groups: str) -> str:
+    """Keeps the names, translates offsets exactly, and writes nothing to the source."""
+    return f"""\
+clusters = source, target
+source.bootstrap.servers = {source}
+target.bootstrap.servers = {target}
+source->target.enabled = true
+source->target.topics = {topics}
+source->target.groups = {groups}
+replication.policy.class = org.apache.kafka.connect.mirror.IdentityReplicationPolicy
+replication.factor = 3
+sync.group.offsets.enabled = true
+sync.group.offsets.interval.seconds = 5
+emit.checkpoints.interval.seconds = 5
+offset.lag.max = 0
+offset-syncs.topic.location = target
+emit.heartbeats.enabled = false
+source.consumer.isolation.level = read_committed
+sync.topic.acls.enabled = false
+"""

@@ -18,14 +18,25 @@ def test_a_session_continues_after_compaction_and_a_restore(operator, rdkafka, t
     def read_until(last):
         operator.run("queue", "send", topic, last, "-k", last)
         values = []
+        offsets = []
 
         def has_last():
             for batch in consumer.poll(100).values():
                 values.extend(record.value.decode() for record in batch)
+                offsets.extend(record.offset for record in batch)
             return last in values
 
         wait_until(has_last, f"the record {last}")
+        wait_until(has_session, "an incremental fetch")
+        assert offsets == sorted(set(offsets))
+        # Compaction may not have reached the last copies of a value.
         return list(dict.fromkeys(values))
+
+    def has_session():
+        assert not consumer.poll(100)
+        return any(
+            it.next_metadata.epoch > 1 for it in consumer._fetcher._session_handlers.values()
+        )
 
     def is_compacted():
         operator.run("queue", "send", topic, "new", "-k", "old")

@@ -12,7 +12,7 @@ pub(super) const IN_LOG: &str = "keys-in-log";
 const ITEM: &str = r#"{"type":"enum","name":"Item","symbols":["TEA"]}"#;
 const ITEMS: &str = r#"{"type":"array","items":"Item"}"#;
 
-fn out(stage: &Stage, command: &str, input: &str) -> String {
+pub(super) fn out(stage: &Stage, command: &str, input: &str) -> String {
     ask(stage, &Vec::from_iter(command.split(' ')), input.as_bytes()).stdout
 }
 

@@ -2,7 +2,8 @@
 //! file holds one broker's `data`, the command output at the time (`answers.txt`), and the format
 //! versions (`formats.txt`). From folder 5 on, `kafka.txt` describes what Kafka clients stored. From
 //! folder 7 on, `security.txt` describes the users, tokens, ACLs and quotas. From folder 8 on, the
-//! data has transactions, from folder 9 on, queues, and from folder 12 on, priorities.
+//! data has transactions, from folder 9 on, queues, from folder 12 on, priorities, and from folder 13
+//! on, mirrors.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
 //! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
@@ -12,6 +13,7 @@ mod events;
 mod journal;
 mod kafka;
 mod migration;
+mod mirrors;
 mod queues;
 mod security;
 mod transactions;
@@ -94,6 +96,10 @@ async fn data_of_every_format_is_read() {
             events::check(&stage);
         }
 
+        if expected.contains(mirrors::IN_LOG) {
+            mirrors::check(&stage);
+        }
+
         // The log must also accept writes, starting at the next offset.
         let records = expected.lines().filter(|line| line.contains("\"orders\"")).count();
         let told = ask(&stage, &["produce", "orders", "-p", "0"], b"one more\n").stdout;
@@ -127,11 +133,13 @@ async fn what_is_written_now_is_among_them() {
     let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"12KiB\"\n\
                  [groups]\ncoordinators = 1\n";
     let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
-    let kafka_address = kafka::enable(&mut stage, security::variables());
+    let source = mirrors::Source::start().await;
+    let variables = security::variables().into_iter().chain([source.variable()]).collect();
+    let kafka_address = kafka::enable(&mut stage, variables);
     stage.start_all().await;
     remove_a_broker(&mut stage).await;
     let secrets = tempfile::tempdir().unwrap();
-    let answers = write(&stage, &kafka_address, secrets.path()).await;
+    let answers = write(&stage, &kafka_address, secrets.path(), &source).await;
     let security_answers = security::answers(&stage, secrets.path());
     let kafka_answers = kafka::answers(&stage, &kafka_address).await;
     stage.cluster.stop_all(WAIT_MAX).await.unwrap();
@@ -149,8 +157,14 @@ async fn what_is_written_now_is_among_them() {
         "a format has changed: UPDATE=1 adds a folder to {}",
         home().display()
     );
-    let names =
-        [kafka::IN_LOG, security::IN_LOG, transactions::IN_LOG, queues::IN_LOG, events::IN_LOG];
+    let names = [
+        kafka::IN_LOG,
+        security::IN_LOG,
+        transactions::IN_LOG,
+        queues::IN_LOG,
+        events::IN_LOG,
+        mirrors::IN_LOG,
+    ];
     let is_log_only = !names.iter().any(|name| in_snapshot(data, "", name));
     assert!(is_log_only, "a snapshot has replaced the last log entries: run the test again");
     let folder = home().join((folders().len() + 1).to_string());
@@ -179,7 +193,12 @@ async fn remove_a_broker(stage: &mut Stage) {
 }
 
 /// Writes data of every kind to a new cluster and returns the output of the commands.
-async fn write(stage: &Stage, kafka_address: &str, secrets: &Path) -> String {
+async fn write(
+    stage: &Stage,
+    kafka_address: &str,
+    secrets: &Path,
+    source: &mirrors::Source,
+) -> String {
     let small = "segment.bytes=4096";
     ask(stage, &["topic", "create", "orders", "-c", small], b"");
     ask(stage, &["topic", "create", "brief", "-c", small, "-c", "retention.bytes=4096"], b"");
@@ -203,6 +222,7 @@ async fn write(stage: &Stage, kafka_address: &str, secrets: &Path) -> String {
     queues::write(stage, queues::IN_SNAPSHOT).await;
     queues::write_priorities(stage, queues::IN_SNAPSHOT);
     events::write(stage, events::IN_SNAPSHOT);
+    mirrors::write(stage, source, mirrors::IN_SNAPSHOT).await;
     kafka::write(stage, kafka_address, kafka::IN_SNAPSHOT).await;
     snapshots(stage).await;
     kafka::write(stage, kafka_address, kafka::IN_LOG).await;
@@ -210,6 +230,7 @@ async fn write(stage: &Stage, kafka_address: &str, secrets: &Path) -> String {
     queues::write(stage, queues::IN_LOG).await;
     queues::write_priorities(stage, queues::IN_LOG);
     events::write(stage, events::IN_LOG);
+    mirrors::write(stage, source, mirrors::IN_LOG).await;
     security::write(stage, secrets, security::IN_LOG);
     answers(stage, true)
 }

@@ -12,13 +12,14 @@ use tidelog_types::{
 use crate::bytes::survives_corruption;
 use crate::golden::{check, hex};
 
-const TOPIC: TopicId = TopicId(300);
+pub(crate) const TOPIC: TopicId = TopicId(300);
 
-struct Cluster(Machine);
+pub(crate) struct Cluster(pub(crate) Machine);
 
 impl Cluster {
-    fn at(level: FeatureLevel) -> Self {
-        let levels = FeatureLevels { min: FeatureLevel::FIRST, max: FeatureLevel::SCHEMAS };
+    pub(crate) fn at(level: FeatureLevel) -> Self {
+        let levels =
+            FeatureLevels { min: FeatureLevel::FIRST, max: level.max(FeatureLevel::SCHEMAS) };
         let brokers = vec![BrokerSpec {
             id: BrokerId(1),
             incarnation: Incarnation(1),
@@ -32,7 +33,7 @@ impl Cluster {
     }
 
     /// Also checks that the resulting state survives a snapshot.
-    fn apply(&mut self, command: &Command) -> Result<(), ErrorCode> {
+    pub(crate) fn apply(&mut self, command: &Command) -> Result<(), ErrorCode> {
         let last = self.0.applied().unwrap_or_default();
         let position = LogPosition { index: last.index.next(), ..last };
         let applied = self.0.apply(position, command, Timestamp(0));
@@ -40,7 +41,7 @@ impl Cluster {
         applied.reply.map(drop).map_err(|rejection| rejection.code)
     }
 
-    fn create_topic(&mut self, configs: &[(&str, &str)]) -> Result<(), ErrorCode> {
+    pub(crate) fn create_topic(&mut self, configs: &[(&str, &str)]) -> Result<(), ErrorCode> {
         self.apply(&Command::CreateTopic {
             topic: TOPIC,
             name: "seats".to_owned(),

@@ -79,6 +79,7 @@ fn run(input: &[u8]) -> String {
     if let Ok(anew) = batch::set_producer(bytes.clone(), None) {
         assert!(batch::verify_crc(&anew).is_ok(), "what was changed has a checksum that holds");
     }
+    check_mirrored(&bytes);
     let keys = batch::check_keys(&bytes, INFLATE_BYTES_MAX);
     // Splitting a buffer of concatenated batches must stay within its bounds.
     let whole: usize = batch::split(&bytes).map_while(Result::ok).map(|part| part.len()).sum();
@@ -86,6 +87,23 @@ fn run(input: &[u8]) -> String {
     let read = verdict(read, |all| format!("{} read", all.len().min(3)));
     let (checked, keys) = (verdict(checked, |_| "ok".into()), verdict(keys, |()| "ok".into()));
     format!("{checked}, {keys}, {read}")
+}
+
+/// A mirror's copy must have exactly the records from its first offset on.
+fn check_mirrored(bytes: &Bytes) {
+    let Ok(info) = Info::read(bytes) else { return };
+    let from = info.base_offset.plus(bytes.len() as u64 % 2);
+    let Ok(copy) = batch::mirror(bytes, from, batch::Origin::Other, INFLATE_BYTES_MAX) else {
+        return;
+    };
+    let Some(copy) = copy.batch else { return };
+    let read = |bytes| {
+        batch::records(bytes, INFLATE_BYTES_MAX)
+            .expect("it decompresses")
+            .map(|record| record.expect("it was parsed"))
+    };
+    assert!(batch::verify_crc(copy.as_bytes()).is_ok());
+    assert!(read(copy.as_bytes()).eq(read(bytes).filter(|record| record.offset >= from)));
 }
 
 /// Fixes the length and checksum.

@@ -105,6 +105,13 @@ pub(super) const QUEUE_COMMAND: Target = target!(
     queue::Command::encode
 );
 
+pub(super) const MODE_COMMAND: Target = target!(
+    "mode-command",
+    golden("mode_command"),
+    partition::ModeCommand::decode,
+    partition::ModeCommand::encode
+);
+
 /// Decodes `input` and checks that the value survives a round trip.
 fn round<T: PartialEq + Debug>(
     input: &[u8],

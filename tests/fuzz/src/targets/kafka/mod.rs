@@ -1,6 +1,7 @@
-//! Requests to the Kafka listener.
+//! Requests to the Kafka listener, and the responses of a mirror's source.
 
 mod request;
+mod response;
 
 use crate::engine::Target;
 
@@ -11,3 +12,6 @@ pub(super) const REQUEST: Target = Target {
     fix_up: None,
     allocates: request::ALLOCATES,
 };
+
+pub(super) const RESPONSE: Target =
+    Target { name: "kafka-response", samples: response::samples, run: response::run, ..REQUEST };

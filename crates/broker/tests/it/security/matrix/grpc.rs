@@ -9,6 +9,7 @@ use tidelog_proto::v1::group_service_client::GroupServiceClient as Groups;
 use tidelog_proto::v1::key_service_client::KeyServiceClient as Keys;
 use tidelog_proto::v1::log_service_client::LogServiceClient as Log;
 use tidelog_proto::v1::metadata_service_client::MetadataServiceClient as Metadata;
+use tidelog_proto::v1::mirror_service_client::MirrorServiceClient as Mirrors;
 use tidelog_proto::v1::queue_backup_service_client::QueueBackupServiceClient as Backups;
 use tidelog_proto::v1::queue_service_client::QueueServiceClient as Queues;
 use tidelog_proto::v1::schema_service_client::SchemaServiceClient as Schemas;
@@ -148,6 +149,15 @@ pub(super) fn rows() -> Vec<Row> {
         "Watch" Keys.watch(with!(KeyWatchRequest { topic: TOPIC })).first(), [on_topic(Read)], Forwarded("KeyWatchResponse");
         "WaitForGroup" Keys.wait_for_group(with!(WaitForGroupRequest { group: GROUP })), [on_group(Describe)], Forwarded("Ok(");
         "TraceEvent" Causes.trace_event(with!(TraceEventRequest { id: "a", topics: [TOPIC.into()] })), [on_topic(Read)];
+
+        "CreateMirror" Mirrors.create_mirror(with!(CreateMirrorRequest { name: ABSENT })), alter;
+        "ChangeMirror" Mirrors.change_mirror(with!(ChangeMirrorRequest { name: ABSENT })), alter;
+        "VerifyMirror" Mirrors.verify_mirror(with!(VerifyMirrorRequest { name: ABSENT })), alter;
+        "PromoteMirror" Mirrors.promote_mirror(with!(PromoteMirrorRequest { name: ABSENT })), alter;
+        "RejoinMirror" Mirrors.rejoin_mirror(with!(RejoinMirrorRequest { name: ABSENT })), alter;
+        "DescribeMirrors" Mirrors.describe_mirrors(DescribeMirrorsRequest::default()), describe;
+        "ExportToMirror" Mirrors.export_to_mirror(ExportToMirrorRequest::default()), describe;
+        "SetTopicMode" Mirrors.set_topic_mode(with!(SetTopicModeRequest { topics: [ABSENT.into()] })), absent_topic(Alter);
 
         "RegisterSchema" Schemas.register_schema(register()), [on_topic(Write)], Forwarded("version: 1");
         "GetSchema" Schemas.get_schema(with!(GetSchemaRequest { id: 1_u32 })), [on_topic(Describe)], Forwarded("AVRO");

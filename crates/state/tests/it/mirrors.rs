@@ -1,0 +1,112 @@
+//! Mirrors and write modes in the metadata.
+
+use tidelog_state::metadata::{Command, Machine, MirrorChange, MirrorSettings, SecurityChange};
+use tidelog_state::partition::WriteMode;
+use tidelog_types::{ErrorCode, FeatureLevel};
+
+use crate::bytes::survives_corruption;
+use crate::events::{Cluster, TOPIC};
+use crate::golden::{check, hex};
+
+fn command(change: MirrorChange) -> Command {
+    Command::ChangeMirror { name: "old".into(), change }
+}
+
+fn put() -> Command {
+    let mut settings = MirrorSettings::default();
+    settings.source_cluster = "east".into();
+    settings.topics = "se.*".into();
+    settings.copies_users = true;
+    command(MirrorChange::Put(settings))
+}
+
+fn create_topic() -> Command {
+    command(MirrorChange::CreateTopic {
+        topic: TOPIC,
+        source_id: 7,
+        name: "seats".into(),
+        partitions: 2,
+        configs: vec![("retention.ms".into(), "-1".into())],
+        unreachable: Vec::new(),
+    })
+}
+
+fn promote(gap: u64) -> Command {
+    command(MirrorChange::Promote { topics: vec![TOPIC], gap })
+}
+
+fn copy_user() -> Command {
+    command(MirrorChange::CopySecurity(vec![SecurityChange::AddUser("shop".into())]))
+}
+
+fn read_only(is_read_only: bool) -> Command {
+    Command::SetReadOnly { topics: vec![TOPIC], is_read_only }
+}
+
+fn mirroring() -> Cluster {
+    let mut cluster = Cluster::at(FeatureLevel::MIRRORING);
+    cluster.apply(&put()).unwrap();
+    cluster.apply(&create_topic()).unwrap();
+    cluster
+}
+
+#[test]
+fn mirrors_modes_and_leader_racks_need_their_feature_levels() {
+    let racks = [("leader.racks", "a")];
+    assert!(Cluster::at(FeatureLevel::SCHEMAS).create_topic(&racks).is_err());
+    let mut cluster = Cluster::at(FeatureLevel::ZONES);
+    cluster.create_topic(&racks).unwrap();
+    assert!(cluster.apply(&put()).is_err());
+    assert!(cluster.apply(&read_only(true)).is_err());
+    assert!(cluster.0.encode()[0] < 12, "an older broker must be able to read the snapshot");
+}
+
+#[test]
+fn only_a_promotion_makes_a_copy_writable() {
+    let mut cluster = mirroring();
+    assert_eq!(cluster.apply(&read_only(false)), Err(ErrorCode::PolicyViolation));
+    cluster.apply(&command(MirrorChange::Delete)).unwrap();
+    assert_eq!(cluster.0.mirrors().mode(TOPIC).unwrap().mode, WriteMode::ReadOnly);
+}
+
+#[test]
+fn late_commands_change_nothing_after_a_failover() {
+    let mut cluster = mirroring();
+    cluster.apply(&promote(100)).unwrap();
+    let promoted = cluster.0.mirrors().mode(TOPIC).unwrap().clone();
+    assert_eq!((promoted.mode, promoted.gap(1), promoted.gap(2)), (WriteMode::Writable, 100, 0));
+    for refused in [copy_user(), command(MirrorChange::Adopt(vec![(TOPIC, 8)]))] {
+        assert_eq!(cluster.apply(&refused), Err(ErrorCode::ConditionFailed));
+    }
+    for ignored in [promote(0), create_topic(), command(MirrorChange::Resume), put()] {
+        cluster.apply(&ignored).unwrap();
+        assert_eq!(cluster.0.mirrors().mode(TOPIC), Some(&promoted));
+    }
+}
+
+#[test]
+fn the_commands_and_the_snapshot_keep_their_bytes() {
+    let mut cluster = Cluster::at(FeatureLevel::MIRRORING);
+    let mut text = String::new();
+    for (name, command) in [
+        ("delete", command(MirrorChange::Delete)),
+        ("put", put()),
+        ("create topic", create_topic()),
+        ("copy security", copy_user()),
+        ("pause", command(MirrorChange::Pause)),
+        ("resume", command(MirrorChange::Resume)),
+        ("promote", promote(0)),
+        ("read-only", read_only(true)),
+        ("adopt", command(MirrorChange::Adopt(vec![(TOPIC, 8)]))),
+        ("fail over", promote(100)),
+    ] {
+        cluster.apply(&command).unwrap();
+        let bytes = command.encode();
+        assert_eq!(Command::decode(&bytes), Ok(command));
+        survives_corruption(&bytes, Command::decode);
+        text += &format!("{name}\n{}\n", hex(&bytes));
+    }
+    check("bytes/metadata_commands_of_mirrors_v1.hex", &text);
+    check("bytes/metadata_snapshot_v12.hex", &hex(&cluster.0.encode()));
+    survives_corruption(&cluster.0.encode(), Machine::decode);
+}

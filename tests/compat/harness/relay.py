@@ -1,0 +1,44 @@
+"""A TCP relay on loopback that can hold back all traffic."""
+
+import socket
+from contextlib import suppress
+from threading import Event, Thread
+
+from .processes import free_port
+from .tls import connect
+
+
+class Relay:
+    """Forwards `address` to `target` while `is_open` is set."""
+
+    def __init__(self, target: str) -> None:
+        self._target = target
+        self._server = socket.create_server(("127.0.0.1", free_port()))
+        self.address = f"127.0.0.1:{self._server.getsockname()[1]}"
+        self.is_open = Event()
+        self.is_open.set()
+        Thread(target=self._accept, daemon=True).start()
+
+    def close(self) -> None:
+        self.is_open.set()
+        self._server.shutdown(socket.SHUT_RDWR)
+        self._server.close()
+
+    def _accept(self) -> None:
+        with suppress(OSError):
+            while True:
+                Thread(target=self._serve, args=self._server.accept()[:1], daemon=True).start()
+
+    def _serve(self, client: socket.socket) -> None:
+        with suppress(OSError), client, connect(self._target) as server:
+            Thread(target=self._pump, args=(server, client), daemon=True).start()
+            self._pump(client, server)
+
+    def _pump(self, source: socket.socket, sink: socket.socket) -> None:
+        with suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(1 << 16):
+                self.is_open.wait()
+                sink.sendall(data)
+        with suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
