@@ -75,6 +75,34 @@ groups:
           summary: "Brokers have run different versions for an hour"
           act: "Finish the upgrade or roll it back. See docs/upgrading.md."
 
+  - name: tidelog-mirrors
+    rules:
+      - alert: TidelogMirrorStopped
+        expr: sum by (job, mirror, topic) (tidelog_mirror_stopped_partitions) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has stopped copying {{ $labels.topic }}"
+          act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
+      - alert: TidelogMirrorBehind
+        expr: max by (job, mirror, topic) (tidelog_mirror_lag_seconds) > 300
+        labels: {severity: page}
+        annotations:
+          summary: "The copy of {{ $labels.topic }} is more than 5 minutes behind its source"
+          act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
+      - alert: TidelogMirrorLostRecords
+        expr: sum by (job, mirror, topic) (tidelog_mirror_lost_offsets) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "Records of {{ $labels.topic }} were deleted before mirror {{ $labels.mirror }} copied them"
+          act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
+      - alert: TidelogMirrorIncomplete
+        expr: max by (job, mirror) (tidelog_mirror_problems > 0 or tidelog_mirror_offsets_age_seconds > 60)
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot copy all topics, offsets, schemas, users or queues"
+          act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
+
   - name: tidelog-consumers
     rules:
       - alert: TidelogConsumerLag

@@ -448,3 +448,50 @@ tests:
       - eval_time: 18m
         alertname: TidelogAuthenticationFailures
         exp_alerts: []
+
+  # A mirror that is healthy at first, and then has every problem.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_mirror_stopped_partitions{job="tidelog",instance="a:8071",mirror="old",topic="orders"}'
+        values: "0 1x10"
+      - series: 'tidelog_mirror_lag_seconds{job="tidelog",instance="a:8071",mirror="old",topic="orders"}'
+        values: "0 400x10"
+      - series: 'tidelog_mirror_lost_offsets{job="tidelog",instance="a:8071",mirror="old",topic="orders"}'
+        values: "0 7x10"
+      - series: 'tidelog_mirror_problems{job="tidelog",instance="a:8071",mirror="old"}'
+        values: "0 0x10"
+      - series: 'tidelog_mirror_offsets_age_seconds{job="tidelog",instance="a:8071",mirror="old"}'
+        values: "0 90x10"
+    alert_rule_test:
+      - {eval_time: 0m, alertname: TidelogMirrorStopped, exp_alerts: []}
+      - eval_time: 8m
+        alertname: TidelogMirrorStopped
+        exp_alerts:
+          - exp_labels: {severity: page, job: tidelog, mirror: old, topic: orders}
+            exp_annotations:
+              summary: "Mirror old has stopped copying orders"
+              act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
+      - {eval_time: 0m, alertname: TidelogMirrorBehind, exp_alerts: []}
+      - eval_time: 8m
+        alertname: TidelogMirrorBehind
+        exp_alerts:
+          - exp_labels: {severity: page, job: tidelog, mirror: old, topic: orders}
+            exp_annotations:
+              summary: "The copy of orders is more than 5 minutes behind its source"
+              act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
+      - {eval_time: 0m, alertname: TidelogMirrorLostRecords, exp_alerts: []}
+      - eval_time: 8m
+        alertname: TidelogMirrorLostRecords
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, mirror: old, topic: orders}
+            exp_annotations:
+              summary: "Records of orders were deleted before mirror old copied them"
+              act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
+      - {eval_time: 0m, alertname: TidelogMirrorIncomplete, exp_alerts: []}
+      - eval_time: 8m
+        alertname: TidelogMirrorIncomplete
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, mirror: old}
+            exp_annotations:
+              summary: "Mirror old cannot copy all topics, offsets, schemas, users or queues"
+              act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
