@@ -25,7 +25,8 @@ import java.util.Scanner;
  * Copies each suspicious payment to the output topic exactly once, in a Flink mini cluster.
  *
  * <p>The job resumes from its newest checkpoint or savepoint in the folder {@code flink-state}. A
- * line on standard input stops it with a savepoint. The settings go to Flink.
+ * line on standard input stops it with a savepoint. The settings go to Flink, and {@code sink.uid}
+ * lets the sink start without its state in another cluster.
  */
 public final class FraudJob {
     private static final Path STATE = Path.of("flink-state").toAbsolutePath();
@@ -41,7 +42,7 @@ public final class FraudJob {
                 .filter(new FraudRule())
                 .uid("rule")
                 .sinkTo(sink(arguments))
-                .uid("alerts");
+                .uid(arguments.settings().getOrDefault("sink.uid", "alerts"));
         JobClient job = env.executeAsync("fraud");
         var console = new Thread(() -> stopOnRequest(job));
         console.setDaemon(true);

@@ -63,5 +63,8 @@ def test_flink_resumes_from_a_savepoint_of_the_source(kafka, site, tmp_path, rep
         worker.send("stop")
         worker.wait_for_success(LONG_TIMEOUT_S)
         pipeline.move(site, lambda: mirror.run("promote", "--all"))
-        assert pipeline.start("flink").lines()[0].startswith("resuming from savepoint")
+        worker = pipeline.start(
+            "flink", "sink.uid=moved", "execution.state-recovery.ignore-unclaimed-state=true"
+        )
+        assert worker.lines()[0].startswith("resuming from savepoint")
         report(f"Flink: {pipeline.finish(suspicious)}")
