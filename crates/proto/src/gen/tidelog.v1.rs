@@ -4562,6 +4562,7 @@ pub struct ListOffsetsResponse {
     pub results: ::prost::alloc::vec::Vec<ListOffsetsResult>,
 }
 /// ListOffsetsResult is the result for one item.
+#[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListOffsetsResult {
     /// The outcome.
@@ -4571,6 +4572,7 @@ pub struct ListOffsetsResult {
 /// Nested message and enum types in `ListOffsetsResult`.
 pub mod list_offsets_result {
     /// The outcome.
+    #[derive(Eq, Hash)]
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Result {
         /// The offset.
@@ -4582,6 +4584,7 @@ pub mod list_offsets_result {
     }
 }
 /// ListedOffset is an offset that was looked up.
+#[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListedOffset {
     /// The offset.
