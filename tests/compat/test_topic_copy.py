@@ -46,7 +46,12 @@ def test_versions_survive_two_copies_that_are_killed(cluster, cli, rdkafka, tmp_
     cli.run("key", "append", topic, "1/1", "--delete")
 
     def size(name):
-        return sum(it["records"] or 0 for it in cli.query("topic", "list") if it["name"] == name)
+        if name not in rdkafka.topics():
+            return 0
+        return sum(
+            it["high_watermark"] or 0
+            for it in cli.query("topic", "describe", name)[0]["partitions"]
+        )
 
     for version, partitions in [(3, 8), (4, 2)]:
         expected, target = histories(rdkafka, topic), unique("copy")

@@ -101,9 +101,8 @@ def test_a_gap_counts_as_neither_records_nor_lag(primary, site, group, tmp_path)
     site.rdkafka.produce(topic, numbered(1))
     assert last(3) == [8, 9, GAP + 10]
     site.rdkafka.commit(group, topic, 7)
-    assert site.cli.query("group", "describe", group)["lag"] == 4
-    (listed,) = (it for it in site.cli.query("topic", "list") if it["name"] == topic)
-    assert listed["records"] == 11
+    assert site.cli.query("group", "describe", group, "--lag")[0]["lag_records"] == 4
+    assert " 11 records" in site.cli.error("topic", "delete", topic)
 
     site.cli.run("topic", "export", topic, "--groups", "--to", tmp_path / "backup")
     site.cli.run("topic", "import", tmp_path / "backup", "--into", f"{topic}-restored")

@@ -17,6 +17,7 @@ use crate::combined::{DEAD_MIXED, MIXED};
 use crate::dice::Dice;
 use crate::invariants::the_removed_hold_nothing::{self, Seen, SeenPartition};
 use crate::keys::REGISTERS;
+use crate::mirroring::EVENTS;
 use crate::queues::{DEAD_JOBS, JOBS};
 use crate::roster::Roster;
 use crate::torn_tail_wait::Needs;
@@ -223,6 +224,7 @@ impl Stage {
             (self.plan.keys, REGISTERS),
             (self.plan.combined, MIXED),
             (self.plan.combined, DEAD_MIXED),
+            (self.plan.mirror, EVENTS),
         ];
         let others = others.into_iter().filter_map(|(is_there, topic)| is_there.then_some(topic));
         for topic in [TOPIC].into_iter().chain(others) {
@@ -238,7 +240,8 @@ impl Stage {
             }
         }
         let health = admin.health().await.map_err(said)?;
-        let has_coordinators = self.plan.groups || self.plan.transactions || self.plan.combined;
+        let has_coordinators =
+            self.plan.groups || self.plan.transactions || self.plan.combined || self.plan.mirror;
         let coordinators = if has_coordinators { COORDINATORS as usize } else { 0 };
         Ok(Seen {
             brokers: cluster.brokers.iter().map(|broker| broker.id.0).collect(),

@@ -54,6 +54,7 @@ fn names_follow_the_conventions_of_prometheus() {
             "group",
             "queue",
             "queue_namespace",
+            "mirror",
             "listener",
             "version",
             "commit",

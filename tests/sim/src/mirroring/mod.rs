@@ -35,7 +35,7 @@ use crate::torn_tail_wait::Needs;
 use crate::transactions::ACCOUNTS;
 use crate::workload::{Failure, LOOK, Stage, TOPIC, now};
 
-const EVENTS: &str = "events";
+pub(crate) const EVENTS: &str = "events";
 const PARTITIONS: u32 = 2;
 const CALLS_END: &str = "mirror_calls_come_to_an_end";
 /// After this time, the operator abandons a call and repeats it.

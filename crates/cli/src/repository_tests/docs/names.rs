@@ -66,11 +66,14 @@ impl Known {
         let is_broker_config = snippets.iter().any(|snippet| {
             snippet.kind == Kind::Toml && snippet.text.trim_start().starts_with("data_dir")
         });
+        // A mirror's source file has a section `tls` of its own.
+        let is_source_file = !is_broker_config && page.text.contains("```toml\nbootstrap = ");
         let mut section = (0, String::new());
         let mut errors = Vec::new();
         for snippet in &snippets {
             let key = match snippet.kind {
                 Kind::Inline => in_backticks(&snippet.text).filter(|key| self.is_in_section(key)),
+                Kind::Toml if is_source_file => None,
                 Kind::Toml | Kind::Plain => {
                     let key = in_toml(snippet, &mut section);
                     key.filter(|key| {
