@@ -47,6 +47,24 @@ def topic_led_by_broker_1(rdkafka):
     return topic
 
 
+@pytest.mark.parametrize("protocol", ["kafka", "grpc"])
+def test_a_follower_serves_the_same_records(cluster, rdkafka, topic, protocol):
+    rdkafka.produce(topic, numbered(3))
+    served = lambda: cluster.metric("tidelog_follower_fetch_bytes_total")
+    before = served()
+
+    def read_in_each_rack():
+        for rack in "abc":
+            if protocol == "kafka":
+                assert rdkafka.consume(topic, 3, client_rack=rack) == numbered(3)
+            else:
+                assert cluster.cli.consume(topic, "--rack", rack) == numbered(3)
+        return served() > before
+
+    wait_until(read_in_each_rack, "a read from a follower")
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("client", CLIENTS)
 def test_a_consumer_reads_from_its_own_rack(cluster, rdkafka, installed, group, client):
     topic = topic_led_by_broker_1(rdkafka)

@@ -191,7 +191,7 @@ class TidelogKafkaCluster(KafkaProtocolCluster):
         run_tool([self.program, "cluster", "health", "--exit-when-healthy", "-b", bootstrap],
                  START_WITHIN_S)
 
-    def server_command(self, name):
+    def server_command(self, name: str) -> list[str | Path]:
         return [self.program, "server", "-c", self.data / f"{name}.toml"]
 
     def start_server(self, name):

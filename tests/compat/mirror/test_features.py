@@ -16,6 +16,15 @@ from .sites import COMPACT, GAP
 pytestmark = pytest.mark.tidelog_only
 
 
+def refusal(amqp, exchange):
+    """Returns the error of a publish, which must fail."""
+    channel = amqp.channel()
+    channel.confirm_delivery()
+    with pytest.raises(pika.exceptions.AMQPError) as caught:
+        channel.basic_publish(exchange, "", b"early", mandatory=True)
+    return str(caught.value)
+
+
 def test_a_promotion_waits_for_an_open_transaction_and_keeps_its_records(primary, site, group):
     topic = primary.rdkafka.create_topic()
     for codec in CODECS:
@@ -91,11 +100,7 @@ def test_an_amqp_queue_keeps_its_binding_and_its_limit_ignores_the_gap(primary, 
         (topic,) = (it["topic"] for it in primary.cli.query("queue", "list") if it["queue"] == name)
         mirror = site.mirror(primary, topic)
         mirror.wait_for_end(topic, 1)
-        wait_until(lambda: here.has_queue(name), "the queue")
-        channel = here.channel()
-        channel.confirm_delivery()
-        with pytest.raises(pika.exceptions.AMQPError):
-            channel.basic_publish("", name, b"early")
+        wait_until(lambda: mirror.name in refusal(here, name), "the binding")
 
         mirror.run("failover", "--all")
         channel = here.channel()
@@ -155,7 +160,10 @@ def test_compaction_and_retention_work_across_a_gap(primary, site):
         "retention.ms=1000",
         "-y",
     )
-    wait_until(lambda: site.cli.consume(topic) == [], "retention")
+    mirror.wait_for(
+        topic, lambda it: (log := it["partitions"][0]["log"]) and log["start"] == log["end"]
+    )
+    assert site.cli.consume(topic) == []
 
 
 def test_a_moved_and_restarted_replica_keeps_its_mode_and_its_gap(primary, site):
@@ -199,10 +207,7 @@ def test_temporary_queues_stay_behind_and_a_refused_publish_reaches_no_queue(pri
         mirror = site.mirror(primary, f".*{name}.*")
         assert [it["name"] for it in mirror.run("status")["topics"]] == [f"{name}a", f"{name}b"]
         mirror.run("promote", f"{name}a")
-        channel = here.channel()
-        channel.confirm_delivery()
-        with pytest.raises(pika.exceptions.AMQPError, match=mirror.name):
-            channel.basic_publish(name, "", b"early")
+        assert mirror.name in refusal(here, name)
         assert site.cli.consume(f"{name}a") == []
 
 
