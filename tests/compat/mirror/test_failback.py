@@ -118,6 +118,9 @@ def test_offsets_stay_within_the_copy_and_cross_the_gap(primary, site, group):
     mirror = site.mirror(primary, topic, "--groups", group)
     mirror.wait_for_problem(topic, "waiting", "open transaction")
     wait_until(lambda: site.rdkafka.committed(group, topic) == {0: 10}, "the offset")
+    metric = lambda name: site.metric(f"tidelog_mirror_{name}")
+    wait_until(lambda: (metric("lag_records"), metric("waiting_partitions")) == (2, 1), "metrics")
+    wait_until(lambda: metric("lag_seconds") > 0 and metric("offsets_age_seconds") > 0, "the ages")
     assert mirror.run("failover", topic)["topics"][0]["lag_records"] == 2
     assert site.rdkafka.committed(group, topic) == {0: GAP + 12}
 

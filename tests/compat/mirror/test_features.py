@@ -131,6 +131,7 @@ def test_schemas_keep_their_ids_and_a_clash_blocks_the_promotion(primary, site):
         clash = here.register_schema("local", avro(ITEM))
         assert there.register_schema("remote", avro(NOTE)) == clash
         assert f"id {clash}" in mirror.error("promote", other)
+        wait_until(lambda: site.metric("tidelog_mirror_problems") > 0, "the metric")
         primary.rdkafka.produce(other, numbered(1))
         mirror.run("delete")
         assert "read-only" in site.cli.error("produce", other, stdin="refused\n")

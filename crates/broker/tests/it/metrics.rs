@@ -207,6 +207,8 @@ async fn metrics_tell_what_happened_and_each_that_is_documented_is_there() {
         !(name.starts_with("tidelog_queue_")
             && ["_records", "_seconds", "_drops"].iter().any(|end| name.ends_with(end)))
     });
+    // These have a sample for each mirror. `tests/compat/mirror` checks them.
+    documented.retain(|name| !name.starts_with("tidelog_mirror_") || name.ends_with("_total"));
     // These have samples only with TLS. `tls` checks them.
     documented.retain(|name| !name.starts_with("tidelog_tls_"));
     assert!(documented.len() > 50);
