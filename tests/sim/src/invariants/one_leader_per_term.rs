@@ -30,7 +30,10 @@ mod tests {
         let line = |host: &str, epoch: u32| {
             format!("1 log INFO node{{name=\"{host}\"}}: x: became leader group=g epoch={epoch}\n")
         };
-        assert_eq!(check(&[line("a", 1), line("b", 2), line("a", 1)].concat()), Ok(()));
-        assert!(check(&[line("a", 1), line("b", 1)].concat()).is_err());
+        assert_eq!(
+            check(&[line("a-1", 1), line("a-2", 2), line("a-1", 1), line("b-2", 1)].concat()),
+            Ok(())
+        );
+        assert!(check(&[line("a-1", 1), line("a-2", 1)].concat()).is_err());
     }
 }
