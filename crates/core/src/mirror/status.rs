@@ -206,3 +206,8 @@ fn of_topic(machine: &Machine, topic: &Topic, reported: Vec<MirrorPartition>) ->
         partitions,
     }
 }
+
+/// The id of `topic` at the source, or 0 if the source has no topic ids.
+pub(super) fn source_id(topic: &v1::MirrorTopic) -> u128 {
+    topic.source_topic_id.parse().map_or(0, |TopicId(id)| id)
+}

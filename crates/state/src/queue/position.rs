@@ -9,8 +9,13 @@ use super::{Backlog, Boundary, Entry, EntryState, RecordInfo, Replay};
 impl Backlog {
     /// Forgets the records below `log_start`, and returns how many of them were unfinished.
     pub fn trim(&mut self, log_start: Offset) -> u64 {
+        self.trim_counted(log_start, log_start.0.saturating_sub(self.table.cursor.0))
+    }
+
+    /// Like [`Backlog::trim`], for a log with gaps. `unread` records lie between the cursor and `log_start`.
+    pub fn trim_counted(&mut self, log_start: Offset, unread: u64) -> u64 {
         let gone: Vec<_> = self.table.entries.range(..log_start).map(|(at, _)| *at).collect();
-        let count = gone.len() as u64 + log_start.0.saturating_sub(self.table.cursor.0);
+        let count = gone.len() as u64 + unread;
         let count = count + self.deferred_below(log_start);
         self.cut_lanes(log_start);
         gone.into_iter().for_each(|offset| self.set(offset, None));
@@ -50,17 +55,22 @@ impl Backlog {
 
     /// Makes exactly the records from `offset` on unfinished, and ends all leases.
     pub fn seek(&mut self, offset: Offset) {
-        let skipped =
-            self.table.entries.range(..offset).count() as u64 + self.deferred_below(offset);
-        let unread = offset.0.saturating_sub(self.table.cursor.0);
-        self.count_drops(DropReason::Skipped, skipped + unread);
-        self.restart(Boundary::new(offset, []), self.table.history.replay);
+        self.seek_to(Boundary::new(offset, []), self.table.history.replay);
     }
 
     /// Like [`Backlog::seek`], for the records after `boundary`. The count of skipped records
     /// includes those of the open transactions, so it is an upper bound.
     pub fn seek_to(&mut self, boundary: Boundary, replay: Replay) {
-        self.seek(boundary.end);
+        let unread = boundary.end.0.saturating_sub(self.table.cursor.0);
+        self.seek_counted(boundary, replay, unread);
+    }
+
+    /// Like [`Backlog::seek_to`], for a log with gaps. `unread` records lie between the cursor and the
+    /// end of `boundary`.
+    pub fn seek_counted(&mut self, boundary: Boundary, replay: Replay, unread: u64) {
+        let skipped = self.table.entries.range(..boundary.end).count() as u64
+            + self.deferred_below(boundary.end);
+        self.count_drops(DropReason::Skipped, skipped + unread);
         self.restart(boundary, replay);
     }
 

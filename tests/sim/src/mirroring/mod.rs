@@ -39,7 +39,7 @@ pub(crate) const EVENTS: &str = "events";
 const PARTITIONS: u32 = 2;
 const CALLS_END: &str = "mirror_calls_come_to_an_end";
 /// After this time, the operator abandons a call and repeats it.
-const PATIENCE: Duration = Duration::from_secs(15);
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a step may take in healthy clusters. A mirror looks for new topics every 30 s.
 const STEP_WITHIN: Duration = Duration::from_secs(40);
 
@@ -171,7 +171,7 @@ impl Scenario<'_> {
     ) -> Option<T> {
         let begun = now();
         loop {
-            let problem = match timeout(PATIENCE, step()).await {
+            let problem = match timeout(CALL_TIMEOUT, step()).await {
                 Ok(Ok(result)) => return Some(result),
                 Ok(Err(err)) => err.to_string(),
                 Err(_) => "no response".to_owned(),

@@ -19,7 +19,7 @@ pub(super) async fn promote(
     if !args.mirror.dry_run {
         confirm(
             globals,
-            &format!("this ends the copying of {topics} from {} for good", args.mirror.name),
+            &format!("this permanently stops copying {topics} from {}", args.mirror.name),
         )?;
         promotion = promote_when_ready(&mirror, args).await.map_err(|failure| {
             failure.next_step("run the command again; a Tidelog source may stay read-only until then, or until you run `tidelog topic mode TOPIC --writable` there")

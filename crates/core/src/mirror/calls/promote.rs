@@ -174,7 +174,7 @@ async fn obstacle(link: &Link, topics: &[TopicId]) -> Result<Option<String>, Err
         {
             return Ok(Some(format!("topic {name} has new partitions at the source")));
         }
-        let source_id = topic.source_topic_id.parse().map_or(0, |TopicId(id)| id);
+        let source_id = status::source_id(topic);
         for partition in &topic.partitions {
             match layout.locate(name, source_id, partition.partition) {
                 Ok(at) => {

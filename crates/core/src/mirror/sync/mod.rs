@@ -19,13 +19,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tidelog_proto::v1;
+use tidelog_types::Offset;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{Offset, TopicId};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::link::Link;
-use super::source::one_line;
+use super::source::{Layout, one_line};
 use super::status;
 use crate::cluster::Cluster;
 use crate::{Core, Error};
@@ -137,8 +137,9 @@ impl Job {
         let mut findings = Findings::default();
         let copy = async {
             let link = Link::open(core, name).await?;
-            let logs = logs(&link).await?;
-            let copied = offsets::copy(&link, &logs, groups, pass, &mut findings).boxed().await;
+            let (layout, logs) = logs(&link).await?;
+            let copied =
+                offsets::copy(&link, &layout, &logs, groups, pass, &mut findings).boxed().await;
             findings.record(copied);
             if findings.problems.is_empty() {
                 *self.offsets_copied_at.locked() = Instant::now();
@@ -188,16 +189,17 @@ fn add(lines: &mut Vec<String>, text: impl Display) {
     }
 }
 
-/// Leaves out the topics whose offsets may name other records at the source.
-async fn logs(link: &Link) -> Result<Logs, Error> {
+/// Returns the source's layout and the local logs, without the topics whose offsets may name other
+/// records at the source.
+async fn logs(link: &Link) -> Result<(Layout, Logs), Error> {
     let ids = link.cluster.machine().mirrors().unpromoted(&link.name);
     let topics = status::survey(&link.core, &link.cluster, "", &ids).await.topics;
     let layout = link.layout(Some(topics.iter().map(|topic| topic.name.clone()).collect())).await?;
     let is_same = |topic: &v1::MirrorTopic| {
-        let source_id = topic.source_topic_id.parse().map_or(0, |TopicId(id)| id);
-        topic.state != status::STOPPED && layout.why_gone(&topic.name, source_id).is_none()
+        topic.state != status::STOPPED
+            && layout.why_gone(&topic.name, status::source_id(topic)).is_none()
     };
-    Ok(topics
+    let logs = topics
         .into_iter()
         .filter(is_same)
         .map(|topic| {
@@ -206,7 +208,8 @@ async fn logs(link: &Link) -> Result<Logs, Error> {
                 topic.partitions.iter().map(|partition| partition.log.map(Range::from)).collect(),
             )
         })
-        .collect())
+        .collect();
+    Ok((layout, logs))
 }
 
 /// Compiles one of a mirror's patterns.

@@ -55,6 +55,7 @@ macro_rules! committed {
 
 pub(super) async fn copy(
     link: &Link,
+    layout: &Layout,
     logs: &Logs,
     known: &mut Memory,
     pass: Pass,
@@ -63,8 +64,8 @@ pub(super) async fn copy(
     if link.settings.groups.is_empty() || logs.is_empty() {
         return Ok(());
     }
-    let layout = link.layout(Some(Vec::new())).await?;
-    let groups = list(link, &layout, findings).await?;
+
+    let groups = list(link, layout, findings).await?;
     let mut by_coordinator = BTreeMap::<String, Vec<String>>::new();
     for (id, group) in &groups {
         by_coordinator.entry(group.coordinator.clone()).or_default().push(id.clone());
@@ -73,7 +74,7 @@ pub(super) async fn copy(
     for id in
         Vec::from_iter(known.iter().filter(|id| !groups.contains_key(*id) && pattern.is_match(id)))
     {
-        let found = find_coordinator(link, &layout, id).await;
+        let found = find_coordinator(link, layout, id).await;
         findings
             .record(found.map(|coordinator| {
                 by_coordinator.entry(coordinator).or_default().push(id.clone())

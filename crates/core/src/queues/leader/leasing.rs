@@ -85,8 +85,7 @@ impl ActiveQueue {
             self.tally = Tally::default();
         }
         self.undo_revivals(log_start);
-        self.discount_gaps(cx, log_start);
-        self.backlog.trim(log_start);
+        self.backlog.trim_counted(log_start, self.offsets_until(cx, log_start));
         self.update_tally(cx, now);
         self.backlog.fire_timers(now);
         self.consumers.expire();

@@ -75,20 +75,16 @@ impl ActiveQueue {
             spec.ok_or_else(|| invalid("the position must be an offset, a time or a bound"))?;
         let boundary = cx.boundary_of(self.backlog.queue(), &spec).await?;
         let imported_end = self.backlog.table().history.replay.imported_end;
-        self.discount_gaps(cx, boundary.end);
-        self.backlog.seek_to(boundary, cx.replay(imported_end));
+        let unread = self.offsets_until(cx, boundary.end);
+        self.backlog.seek_counted(boundary, cx.replay(imported_end), unread);
         self.forget_unread();
         Ok(())
     }
 
-    /// Call this just before the backlog drops all records below `end`. It counts them from the cursor,
-    /// so this advances the cursor by the offsets that a mirror has left empty.
-    pub(super) fn discount_gaps(&mut self, cx: &Context, end: Offset) {
+    /// The offsets from the cursor to `end`, without those in gaps.
+    pub(super) fn offsets_until(&self, cx: &Context, end: Offset) -> u64 {
         let cursor = self.backlog.table().cursor;
-        if cursor < end {
-            self.backlog
-                .skip_to(Offset(end.0 - cx.partition.write_state().gaps.records_in(cursor..end)));
-        }
+        if cursor < end { cx.partition.write_state().gaps.records_in(cursor..end) } else { 0 }
     }
 
     /// Finishes the records before `boundary` that are waiting or can never be delivered, and
