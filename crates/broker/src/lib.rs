@@ -48,7 +48,7 @@ pub use tidelog_core::{
     BoundNetwork, Config, Endpoint, Environment, Format, FormationError, Identity, IdentityError,
     Listener, ListenerId, ListenerName, LogFilter, Map, MemoryMap, MemoryMaps, Network, OpenMap,
     Pair, Put, RunError, Settings, SledMaps, Software, StartError, TcpNetwork, TlsListener, config,
-    formats, limits, software,
+    formats, limits, probe_remote, software,
 };
 
 #[doc(hidden)]

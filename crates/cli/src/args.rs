@@ -6,7 +6,8 @@ pub use crate::terminal::BasicOptions as Globals;
 
 use crate::commands::{
     acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, mirror, partition,
-    produce, queue, quota, schema, security, server, tail, token, topic, transaction, user, why,
+    produce, queue, quota, remote, schema, security, server, tail, token, topic, transaction, user,
+    why,
 };
 use crate::lab::{bench, demo, local};
 use crate::terminal;
@@ -79,6 +80,9 @@ pub(crate) enum Command {
     /// Copy topics from Kafka or another Tidelog cluster, with the same offsets
     #[command(subcommand)]
     Mirror(mirror::MirrorCommand),
+    /// Inspect and verify what tiered topics keep in the object store
+    #[command(subcommand)]
+    Remote(remote::RemoteCommand),
     /// Inspect the cluster and manage its brokers
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),

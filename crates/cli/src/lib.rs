@@ -62,7 +62,7 @@ pub use terminal::{
 use args::{Cli, Command, TopicSubcommand};
 use commands::{
     acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, mirror, partition,
-    produce, queue, quota, schema, security, server, tail, token, topic, transaction, user,
+    produce, queue, quota, remote, schema, security, server, tail, token, topic, transaction, user,
     version, why,
 };
 use lab::bench;
@@ -111,6 +111,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         Command::Schema(command) => block_on(schema::run(globals, command)),
         Command::Why(args) => block_on(why::run(globals, &args)),
         Command::Transaction(command) => block_on(transaction::run(globals, command)),
+        Command::Remote(command) => block_on(remote::run(globals, command)),
         Command::Mirror(command) => block_on(mirror::run(globals, command)),
         Command::Group(command) => group::run(globals, command),
         Command::Cluster(command) => cluster::run(globals, command),

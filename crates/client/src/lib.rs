@@ -127,6 +127,7 @@ pub mod mirrors;
 mod producer;
 pub mod queue;
 mod reader;
+pub mod remote;
 mod runner;
 pub mod schemas;
 pub mod security;

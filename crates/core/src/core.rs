@@ -30,6 +30,7 @@ use crate::mirror::MirrorRuntime;
 use crate::queues::QueueRuntime;
 use crate::schemas::ParsedSchemas;
 use crate::security::Security;
+use crate::tiering::TieringRuntime;
 use crate::transactions::coordinator::Completions;
 use crate::{FetchSessions, GaugeGuard, KafkaCounters, Tls, limits, metrics};
 
@@ -63,6 +64,8 @@ pub struct Core {
     pub(crate) queues: QueueRuntime,
     /// The sources and the progress of mirrors.
     pub(crate) mirrors: MirrorRuntime,
+    /// The tasks and the problems of tiered storage.
+    pub(crate) tiering: TieringRuntime,
     /// The index of records by key and id.
     pub(crate) index: Index,
     /// The tasks that decide conditional and deduplicated appends.
@@ -112,6 +115,7 @@ impl Core {
         let validations_max = limits::validations_max(&config);
         Arc::new(Self {
             mirrors: MirrorRuntime::new(&config.mirror),
+            tiering: TieringRuntime::new(&config.remote),
             config,
             env,
             authorizer,

@@ -120,6 +120,7 @@ mod security;
 mod session;
 mod startup_error;
 mod tasks;
+mod tiering;
 mod tls;
 mod topics;
 mod transactions;
@@ -152,6 +153,7 @@ pub use startup_error::{RunError, StartError};
 pub use tidelog_proto::v1::Error;
 pub use tidelog_raft::BoxedIo;
 pub use tidelog_state::metadata::Software;
+pub use tiering::probe_remote;
 pub use tls::{Negotiated, PeerCertificate, Tls, TlsListener};
 pub use topics::metadata::layout::{
     BrokerAddress, Brokers, PartitionLayout, TopicLayout, TopicRef,

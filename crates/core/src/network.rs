@@ -31,6 +31,11 @@ pub trait Network: Send + Sync + fmt::Debug + 'static {
     ) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         self.bind(ListenerName::Client, address)
     }
+
+    /// An object store that replaces the one at `remote.url`, for a simulation.
+    fn object_store(&self) -> Option<std::sync::Arc<dyn tidelog_remote::Store>> {
+        None
+    }
 }
 
 /// Accepts connections.

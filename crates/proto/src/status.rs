@@ -98,7 +98,9 @@ fn grpc_code(code: ErrorCode) -> Code {
         | ErrorCode::UnstableOffsetCommit
         | ErrorCode::StorageError => Code::Unavailable,
         ErrorCode::ConditionFailed => Code::Aborted,
-        ErrorCode::PolicyViolation | ErrorCode::MirrorSourceFailed => Code::FailedPrecondition,
+        ErrorCode::PolicyViolation
+        | ErrorCode::MirrorSourceFailed
+        | ErrorCode::RemoteStorageFailed => Code::FailedPrecondition,
         ErrorCode::RequestTimedOut => Code::DeadlineExceeded,
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed

@@ -7,7 +7,7 @@ use std::sync::{Arc, RwLock};
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
 use tidelog_state::transaction;
 use tidelog_types::sync::RwLockExt;
-use tidelog_types::{GroupName, RaftGroupId};
+use tidelog_types::{GroupName, LogPosition, RaftGroupId};
 use tokio::sync::watch;
 
 use crate::config::Outcome;
@@ -112,5 +112,12 @@ impl Coordinator {
         // Poisoning is harmless: a panic during apply stops the replica, and a stopped replica
         // serves no clients.
         read(&self.machine.read_locked())
+    }
+
+    /// The last applied entry and a snapshot of the state, unless that entry is still `known`.
+    #[must_use]
+    pub fn snapshot_after(&self, known: Option<LogPosition>) -> Option<(LogPosition, Vec<u8>)> {
+        let machine = self.read(|machine| (machine.applied() != known).then(|| machine.clone()))?;
+        Some((machine.applied()?, machine.encode()))
     }
 }

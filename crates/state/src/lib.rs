@@ -48,6 +48,7 @@
 //! new behaviour behind a feature level (see [`metadata`]). The files in `tests/golden/bytes` pin
 //! the encodings. The text of a rejection is not part of the state and can change freely.
 
+pub mod archive;
 mod codec;
 mod deprecated;
 pub mod group;

@@ -56,6 +56,7 @@
 //! ```
 
 mod builder;
+mod by_time;
 mod check;
 mod codec;
 mod compact;
@@ -74,6 +75,7 @@ mod varint;
 mod view;
 
 pub use builder::{Builder, NewRecord};
+pub use by_time::{newest_in_batch, record_at};
 pub use check::{BATCH_BYTES_MAX, Limits, RECORDS_MAX, check, check_keys, verify_crc};
 pub use codec::Codec;
 pub use compact::{Keyed, each_key, retain};

@@ -117,11 +117,17 @@ pub enum Canary {
     DestinationNotAuthorized,
     /// A topic with `key.hash` accepts a key in the wrong partition.
     MisplacedKeyAccepted,
+    /// A replica evicts segments that have not been uploaded.
+    EvictsBeforeUpload,
+    /// Garbage collection deletes the objects that a later leader has uploaded.
+    SweepNotFenced,
+    /// Objects are deleted while the newest manifest in the bucket still names them.
+    DeletesBeforeManifest,
 }
 
 impl Canary {
     /// All bugs that can be injected.
-    pub const ALL: [Self; 51] = [
+    pub const ALL: [Self; 54] = [
         Self::AckBeforeFsync,
         Self::FullDiskAcked,
         Self::VoteNotSaved,
@@ -173,6 +179,9 @@ impl Canary {
         Self::RedriveTrustsHeaders,
         Self::DestinationNotAuthorized,
         Self::MisplacedKeyAccepted,
+        Self::EvictsBeforeUpload,
+        Self::SweepNotFenced,
+        Self::DeletesBeforeManifest,
     ];
 
     /// Finds a bug by name, ignoring case.

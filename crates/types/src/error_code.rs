@@ -229,6 +229,8 @@ error_codes! {
     PolicyViolation = 44, "POLICY_VIOLATION", Invalid;
     /// A mirror's source is unreachable, misconfigured or has refused a request.
     MirrorSourceFailed = 1013, "MIRROR_SOURCE_FAILED", Invalid;
+    /// The object store is not configured, cannot be used, or lacks what a restore needs.
+    RemoteStorageFailed = 1014, "REMOTE_STORAGE_FAILED", Invalid;
 }
 
 impl fmt::Display for ErrorCode {

@@ -64,6 +64,8 @@ impl FeatureLevel {
     pub const ZONES: Self = Self(17);
     /// Topics may be read-only, or mirror those of another cluster.
     pub const MIRRORING: Self = Self(18);
+    /// Topics may keep their records in an object store, and be restored from it.
+    pub const TIERING: Self = Self(19);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -93,7 +95,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 18] = [
+pub const FEATURES: [Feature; 19] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -183,6 +185,11 @@ pub const FEATURES: [Feature; 18] = [
         level: FeatureLevel::MIRRORING,
         name: "mirroring",
         allows: "mirrors of other clusters, and read-only topics",
+    },
+    Feature {
+        level: FeatureLevel::TIERING,
+        name: "tiering",
+        allows: "tiered storage, and restoring from it",
     },
 ];
 

@@ -2,8 +2,8 @@
 //! file holds one broker's `data`, the command output at the time (`answers.txt`), and the format
 //! versions (`formats.txt`). From folder 5 on, `kafka.txt` describes what Kafka clients stored. From
 //! folder 7 on, `security.txt` describes the users, tokens, ACLs and quotas. From folder 8 on, the
-//! data has transactions, from folder 9 on, queues, from folder 12 on, priorities, and from folder 13
-//! on, mirrors.
+//! data has transactions, from folder 9 on, queues, from folder 12 on, priorities, from folder 13
+//! on, mirrors, and from folder 14 on, tiered topics with their `bucket`.
 //!
 //! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
 //! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
@@ -16,6 +16,7 @@ mod migration;
 mod mirrors;
 mod queues;
 mod security;
+mod tiering;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -46,7 +47,8 @@ const KEYS: usize = 4;
 
 /// The formats whose versions go into `formats.txt`. File headers are not enough, because snapshots
 /// are embedded in other files.
-const ON_DISK: [&str; 6] = [
+const ON_DISK: [&str; 7] = [
+    "archive\t",
     "segment\t",
     "start point\t",
     "votes\t",
@@ -69,7 +71,8 @@ async fn data_of_every_format_is_read() {
         let mut stage = Stage::with(1, |_| ()).await;
         copy(&folder.join("data"), stage.cluster.broker(1).data_dir());
         let secured = fs::read_to_string(folder.join("security.txt")).ok();
-        let variables = if secured.is_some() { security::variables() } else { BTreeMap::new() };
+        let mut variables = if secured.is_some() { security::variables() } else { BTreeMap::new() };
+        variables.extend(tiering::copy_bucket(&folder, &stage));
         let kafka_address = kafka::enable(&mut stage, variables);
         stage.start_all().await;
         let expected = fs::read_to_string(folder.join("answers.txt")).unwrap();
@@ -98,6 +101,11 @@ async fn data_of_every_format_is_read() {
 
         if expected.contains(mirrors::IN_LOG) {
             mirrors::check(&stage);
+        }
+
+        if expected.contains(tiering::IN_LOG) {
+            tiering::check(&stage);
+            tiering::check_restore(&folder).await;
         }
 
         // The log must also accept writes, starting at the next offset.
@@ -134,7 +142,10 @@ async fn what_is_written_now_is_among_them() {
                  [groups]\ncoordinators = 1\n";
     let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
     let source = mirrors::Source::start().await;
-    let variables = security::variables().into_iter().chain([source.variable()]).collect();
+    let variables = security::variables()
+        .into_iter()
+        .chain([source.variable(), tiering::variable(&stage)])
+        .collect();
     let kafka_address = kafka::enable(&mut stage, variables);
     stage.start_all().await;
     remove_a_broker(&mut stage).await;
@@ -164,11 +175,13 @@ async fn what_is_written_now_is_among_them() {
         queues::IN_LOG,
         events::IN_LOG,
         mirrors::IN_LOG,
+        tiering::IN_LOG,
     ];
     let is_log_only = !names.iter().any(|name| in_snapshot(data, "", name));
     assert!(is_log_only, "a snapshot has replaced the last log entries: run the test again");
     let folder = home().join((folders().len() + 1).to_string());
     copy(data, &folder.join("data"));
+    copy(&tiering::bucket(&stage), &folder.join("bucket"));
     fs::write(folder.join("answers.txt"), answers).unwrap();
     fs::write(folder.join("kafka.txt"), kafka_answers).unwrap();
     fs::write(folder.join("security.txt"), security_answers).unwrap();
@@ -223,6 +236,7 @@ async fn write(
     queues::write_priorities(stage, queues::IN_SNAPSHOT);
     events::write(stage, events::IN_SNAPSHOT);
     mirrors::write(stage, source, mirrors::IN_SNAPSHOT).await;
+    tiering::write(stage, tiering::IN_SNAPSHOT);
     kafka::write(stage, kafka_address, kafka::IN_SNAPSHOT).await;
     snapshots(stage).await;
     kafka::write(stage, kafka_address, kafka::IN_LOG).await;
@@ -231,6 +245,7 @@ async fn write(
     queues::write_priorities(stage, queues::IN_LOG);
     events::write(stage, events::IN_LOG);
     mirrors::write(stage, source, mirrors::IN_LOG).await;
+    tiering::write(stage, tiering::IN_LOG);
     security::write(stage, secrets, security::IN_LOG);
     answers(stage, true)
 }

@@ -29,6 +29,7 @@ const SOURCES: &[(&str, &str)] = sources![
     "login",
     "macros",
     "mirrors",
+    "remote",
     "moves",
     "new_topic",
     "operations",

@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 
 use super::call::{Call, Outcome};
 use super::pages::{
-    causes, groups, keys, mirrors, operations, overview, produce, queues, records, schemas, seek,
-    topic_changes, topics,
+    causes, groups, keys, mirrors, operations, overview, produce, queues, records, remote, schemas,
+    seek, topic_changes, topics,
 };
 use super::{api, assets, guard, request};
 
@@ -66,6 +66,7 @@ static ROUTES: &[Route] = routes! {
     GET "/operations" => operations::moves,
     GET "/operations/transactions" => operations::transactions,
     GET "/operations/mirrors" => mirrors::list,
+    GET "/operations/remote" => remote::list,
     GET "/operations/users" => operations::users,
     GET "/operations/acls" => operations::acls,
     GET "/operations/audit" => operations::audit,

@@ -32,6 +32,7 @@ use tidelog_proto::v1::metadata_service_server::MetadataServiceServer;
 use tidelog_proto::v1::mirror_service_server::MirrorServiceServer;
 use tidelog_proto::v1::queue_backup_service_server::QueueBackupServiceServer;
 use tidelog_proto::v1::queue_service_server::QueueServiceServer;
+use tidelog_proto::v1::remote_service_server::RemoteServiceServer;
 use tidelog_proto::v1::schema_service_server::SchemaServiceServer;
 use tidelog_proto::v1::security_service_server::SecurityServiceServer;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
@@ -134,6 +135,7 @@ fn forwardable() -> Routes {
         .add_service(limited!(TransactionServiceServer::new(Services)))
         .add_service(limited!(AdminServiceServer::new(Services)))
         .add_service(limited!(MirrorServiceServer::new(Services)))
+        .add_service(limited!(RemoteServiceServer::new(Services)))
 }
 
 fn builder() -> Server {

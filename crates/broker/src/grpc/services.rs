@@ -15,6 +15,7 @@ use tidelog_proto::v1::metadata_service_server::MetadataService;
 use tidelog_proto::v1::mirror_service_server::MirrorService;
 use tidelog_proto::v1::queue_backup_service_server::QueueBackupService;
 use tidelog_proto::v1::queue_service_server::QueueService;
+use tidelog_proto::v1::remote_service_server::RemoteService;
 use tidelog_proto::v1::schema_service_server::SchemaService;
 use tidelog_proto::v1::security_service_server::SecurityService;
 use tidelog_proto::v1::subscribe_request::Request::Open;
@@ -264,6 +265,16 @@ service! {
         rejoin_mirror(RejoinMirrorRequest) -> RejoinMirrorResponse;
         set_topic_mode(SetTopicModeRequest) -> SetTopicModeResponse;
         export_to_mirror(ExportToMirrorRequest) -> ExportToMirrorResponse;
+    }
+}
+
+service! {
+    RemoteService {
+        describe_remote(DescribeRemoteRequest) -> DescribeRemoteResponse;
+        check_remote(CheckRemoteRequest) -> CheckRemoteResponse;
+        flush_remote(FlushRemoteRequest) -> FlushRemoteResponse;
+        restore_cluster(RestoreClusterRequest) -> RestoreClusterResponse;
+        restore_topic(RestoreTopicRequest) -> RestoreTopicResponse;
     }
 }
 

@@ -57,8 +57,8 @@ pub(super) fn read_code(error: &Error) -> i16 {
     match partition_code(error) {
         code::REQUEST_TIMED_OUT | code::OFFSET_NOT_AVAILABLE => code::NOT_LEADER_OR_FOLLOWER,
         // Corruption is temporary, because the broker repairs the replica. Return a code that makes
-        // the client retry.
-        code::CORRUPT_MESSAGE => code::KAFKA_STORAGE_ERROR,
+        // the client retry. A damaged object in the store is not, so the application must hear of it.
+        code::CORRUPT_MESSAGE if error.retriable => code::KAFKA_STORAGE_ERROR,
         code::INVALID_TOPIC_EXCEPTION => code::UNKNOWN_TOPIC_OR_PARTITION,
         code => code,
     }

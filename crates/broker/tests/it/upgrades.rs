@@ -6,8 +6,8 @@ use std::time::Duration;
 use tidelog_broker::config::HostPort;
 use tidelog_broker::{Broker, Config, Environment, Software};
 use tidelog_proto::v1::{
-    DescribeClusterRequest, DescribeClusterResponse, Error, FinalizeUpgradeRequest,
-    FinalizeUpgradeResponse,
+    ConfigValue, CreateTopicsRequest, DescribeClusterRequest, DescribeClusterResponse, Error,
+    FinalizeUpgradeRequest, FinalizeUpgradeResponse, NewTopic,
 };
 use tidelog_types::{ErrorCode, FeatureLevel, FeatureLevels};
 use tokio::time::timeout;
@@ -193,5 +193,27 @@ async fn a_broker_that_does_not_support_the_level_cannot_join() {
     let said = Broker::start(config.clone(), build(&config, 1, 3)).await.unwrap_err().to_string();
     assert!(said.contains("joining without a broker_id needs feature level 3"), "{said}");
     assert_eq!(described(&cluster, 1).await.brokers.len(), 3, "it was given no incarnation");
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_preview_names_the_topics_whose_stored_tiering_configs_will_apply() {
+    let level = FeatureLevel::TIERING.0;
+    let mut cluster = formed([(1, level - 1), (1, level), (1, level)]).await;
+    let enable =
+        ConfigValue { name: "remote.storage.enable".into(), value: "true".to_owned().into() };
+    let topic = NewTopic {
+        name: "old".into(),
+        partitions: 1,
+        replication_factor: 3,
+        configs: vec![enable],
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    cluster.admin(2).await.create_topics(request).await.unwrap();
+    cluster.create_topic(2, "plain", 1, 3).await;
+    roll(&mut cluster, 1, (1, level)).await;
+
+    let warning = finalize(&cluster, 0, true).await.unwrap().warnings.concat();
+    assert!(warning.contains("delete their local data") && warning.ends_with(": old"), "{warning}");
     cluster.stop_all().await;
 }

@@ -17,6 +17,7 @@ pub(crate) mod partition;
 pub(crate) mod produce;
 pub(crate) mod queue;
 pub(crate) mod quota;
+pub(crate) mod remote;
 pub(crate) mod schema;
 pub(crate) mod security;
 pub(crate) mod server;

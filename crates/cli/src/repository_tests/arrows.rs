@@ -15,8 +15,12 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tls", &["types"]),
     ("auth", &["types"]),
     ("schema", &["types"]),
-    ("raft", &["log", "proto", "state", "types"]),
-    ("core", &["auth", "kafka", "log", "proto", "raft", "schema", "state", "tls", "types"]),
+    ("remote", &["state", "tls", "types"]),
+    ("raft", &["log", "proto", "remote", "state", "types"]),
+    (
+        "core",
+        &["auth", "kafka", "log", "proto", "raft", "remote", "schema", "state", "tls", "types"],
+    ),
     // Without `raft`, `state` and `log`, a front end reaches partitions only through a session.
     ("broker", &["amqp", "auth", "core", "kafka", "proto", "types"]),
     ("client", &["proto", "tls", "types"]),

@@ -39,6 +39,7 @@ const LAYERS: &[&[&str]] = &[
     &["causes"],
     &["topics"],
     &["mirror"],
+    &["tiering"],
     &["replicas"],
     &["controller"],
     &["operations"],
@@ -58,7 +59,8 @@ const LAYERS: &[&[&str]] = &[
 const SHARED: [&str; 2] = ["Core", "Error"];
 
 /// The methods of `tidelog_raft::Partition` that read its log or propose records.
-const LOG_ACCESS: [&str; 12] = [
+const LOG_ACCESS: [&str; 13] = [
+    ".read_remote(",
     ".read_shared(",
     ".read_throttled(",
     "partition.read(",

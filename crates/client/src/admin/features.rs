@@ -19,6 +19,8 @@ pub struct Finalized {
     pub level: FeatureLevel,
     /// The features that the change enables, ordered by level.
     pub features: Vec<FeatureDescription>,
+    /// The stored configs that start to have an effect at the new level.
+    pub warnings: Vec<String>,
 }
 
 /// A feature that becomes available at a certain feature level (like Kafka's `metadata.version`).
@@ -73,6 +75,7 @@ impl Admin {
             previous: FeatureLevel(response.previous_level),
             level: FeatureLevel(response.level),
             features: features.collect(),
+            warnings: response.warnings,
         })
     }
 }

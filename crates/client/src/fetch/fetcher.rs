@@ -470,7 +470,9 @@ impl<O: Sink> Fetcher<O> {
                 })
             }
             // The leader's copy is corrupt. Retry while it is repaired from another replica.
-            (_, Some(ErrorCode::CorruptMessage)) => Failure::Interrupted(error),
+            (Error::Refused(rejection), Some(ErrorCode::CorruptMessage)) if rejection.retriable => {
+                Failure::Interrupted(error)
+            }
             // The broker does not know the topic, but its metadata may just be stale. Retry: the
             // next metadata refresh shows whether the topic was really deleted.
             (_, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId)) => {

@@ -296,10 +296,10 @@ impl Mirror {
     }
 }
 
-fn unless_empty(text: String) -> Option<String> {
+pub(crate) fn unless_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-fn topic_name(name: &str) -> Result<TopicName, Error> {
+pub(crate) fn topic_name(name: &str) -> Result<TopicName, Error> {
     TopicName::new(name).map_err(|err| Error::protocol(ANY_BROKER, err.to_string()))
 }

@@ -127,6 +127,7 @@ async fn run(core: Arc<Core>, advertised: Vec<(Endpoint, HostPort)>) -> Result<(
     tasks.spawn(never_fails(crate::index::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(crate::activity::record(Arc::clone(&core), Arc::clone(&cluster))));
     tasks.spawn(never_fails(crate::mirror::supervise(Arc::clone(&core), Arc::clone(&cluster))));
+    tasks.spawn(never_fails(crate::tiering::supervise(Arc::clone(&core), Arc::clone(&cluster))));
     let journal = core.config.journal.clone();
     tasks.spawn(never_fails(journal::enable(Arc::clone(&cluster), journal)));
     let (config, env) = (core.config().clone(), core.env.clone());
@@ -182,6 +183,11 @@ async fn open_cluster(
         _ => failed(&err),
     })?;
     core.node.set(node.clone()).expect("a broker runs once");
+    if let Some(bucket) =
+        crate::tiering::open_bucket(core, &identity.cluster_id).map_err(|err| failed(&err))?
+    {
+        node.set_bucket(bucket);
+    }
     let initial_nodes: Vec<NodeId> = first.keys().copied().collect();
     node.set_addresses(first);
     core.raft.send_replace(node.service(Arc::clone(handshake) as _));

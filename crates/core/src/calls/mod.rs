@@ -15,6 +15,7 @@ use crate::queues::calls::{backup, native as queues};
 use crate::schemas::native as schemas;
 use crate::security::audit::requests::run_audited;
 use crate::security::call_limits::Class;
+use crate::tiering::calls as tiering;
 use crate::transactions::{describe, orphans, producer};
 use crate::{Error, Session, causes, groups, keys, produce};
 
@@ -210,7 +211,7 @@ calls! {
     trace_event(TraceEventRequest) -> TraceEventResponse = causes::trace, Trace;
 }
 
-// The calls that change a mirror audit the change themselves.
+// The calls that change a mirror or an archive audit the change themselves.
 calls! {
     run;
     /// Starts to copy another cluster.
@@ -229,6 +230,16 @@ calls! {
     set_topic_mode(SetTopicModeRequest) -> SetTopicModeResponse = mirrors::set_topic_mode, Admin;
     /// Lists the queues and users for a mirror of this cluster.
     export_to_mirror(ExportToMirrorRequest) -> ExportToMirrorResponse = mirrors::export, Admin;
+    /// Returns the progress of uploads and restores.
+    describe_remote(DescribeRemoteRequest) -> DescribeRemoteResponse = tiering::describe, Admin;
+    /// Compares a partition's objects with its manifest.
+    check_remote(CheckRemoteRequest) -> CheckRemoteResponse = tiering::check, Admin;
+    /// Uploads a partition's records now.
+    flush_remote(FlushRemoteRequest) -> FlushRemoteResponse = tiering::flush, Admin;
+    /// Starts to restore a lost cluster.
+    restore_cluster(RestoreClusterRequest) -> RestoreClusterResponse = tiering::restore_cluster, Admin;
+    /// Starts to restore a deleted topic.
+    restore_topic(RestoreTopicRequest) -> RestoreTopicResponse = tiering::restore_topic, Admin;
 }
 
 // The registry audits its changes itself.

@@ -90,6 +90,10 @@ rpcs! {
     DescribeMirrorsRequest -> DescribeMirrorsResponse, "MirrorService/DescribeMirrors";
     SetTopicModeRequest -> SetTopicModeResponse, "MirrorService/SetTopicMode";
     ExportToMirrorRequest -> ExportToMirrorResponse, "MirrorService/ExportToMirror";
+    ReportRemoteRequest -> ReportRemoteResponse, "RemotePeerService/ReportRemote";
+    RestoreOffsetsRequest -> RestoreOffsetsResponse, "RemotePeerService/RestoreOffsets";
+    CheckRemoteRequest -> CheckRemoteResponse, "RemoteService/CheckRemote", |_| true;
+    FlushRemoteRequest -> FlushRemoteResponse, "RemoteService/FlushRemote", |_| true;
     ExportQueueRequest -> ExportQueueResponse, "QueueBackupService/ExportQueue";
 }
 

@@ -336,6 +336,14 @@ impl Cluster {
             _ => not_leader,
         }
     }
+
+    /// Fails while a topic is being restored. Its log has placeholders then, which a reader would skip.
+    pub(crate) fn refuse_restoring(&self, topic: TopicId) -> Result<(), Error> {
+        self.machine
+            .borrow()
+            .refuse_restoring(topic)
+            .map_err(|refusal| rejected(refusal).with_retry_after(crate::limits::RETRY_AFTER))
+    }
 }
 
 pub(crate) fn unknown_topic(topic: &str) -> Error {

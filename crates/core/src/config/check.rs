@@ -10,6 +10,7 @@ pub(super) fn check(config: &Settings) -> Result<(), ConfigError> {
         .or_else(|| listeners(config))
         .or_else(|| config.all_tls().find_map(|(id, tls)| tls.problem(&id)))
         .or_else(|| config.security_problem())
+        .or_else(|| config.remote.problem())
         .or_else(|| limits_of(config))
         .or_else(|| timings(config));
     problem

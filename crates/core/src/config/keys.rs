@@ -387,6 +387,26 @@ keys! {
     "The folder that holds a file `NAME.toml` for each [mirror's source](mirrors.md#sources). Every broker needs the same files, and reads them again every 10 s."
     "mirror.rate_max": ByteSize = mirror.rate_max in "0B" to "10GiB";
     "The most bytes per second that this broker fetches from the sources of all mirrors. `0B` means no limit. If this is below the sources' produce rate, the mirrors never catch up."
+    "remote.url": Option<String> = remote.url;
+    "The object store for [tiered topics](tiering.md) and for the backup of the cluster: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX` or `file:///PATH`. Use the same value on all brokers."
+    "remote.endpoint": Option<String> = remote.endpoint;
+    "The address of the store's server, such as `https://s3.example.com`, if it is not the cloud's own."
+    "remote.region": Option<String> = remote.region;
+    "The region of an S3 bucket. The default is `us-east-1`."
+    "remote.credentials": Option<String> = remote.credentials;
+    "Where the store's [credentials](tiering.md#credentials) come from: the path of a file, `environment`, or `instance` for the cloud's identity service. Every store except a directory needs it."
+    "remote.ca": Option<PathBuf> = remote.ca;
+    "A PEM file with the CA certificates for the store's server. The default is the operating system's."
+    "remote.cache": ByteSize = remote.cache in "16MiB" to "64GiB";
+    "The memory for records that are read from the store. With less than 1MiB per concurrent reader, the readers take turns."
+    "remote.uploads": u32 = remote.uploads in "1" to "64";
+    "How many objects of up to 32MiB this broker uploads at once. With too few, uploads fall behind the producers."
+    "remote.delete_after": Span = remote.delete_after in "1s" to "30d";
+    "How long an object is kept after nothing refers to it. It is deleted within twice this time. A short time causes more listings, and can delete objects that a running restore needs."
+    "remote.keep_deleted": Span = remote.keep_deleted in "1s" to "365d";
+    "How long the objects of a deleted topic are kept for `tidelog topic restore`."
+    "remote.offsets_every": Span = remote.offsets_every in "1s" to "1d";
+    "How often changed group offsets are uploaded. After a restore, consumers read again what they committed in this time."
     "groups.coordinators": u32 = groups.coordinators in "1" to "1000";
     "The number of group coordinators: the Raft groups that consumer groups are spread across. It is fixed when the first consumer group is created. With too few, busy groups share a leader. With too many, idle coordinators cost CPU."
     "kafka.auto_create_topics": bool = kafka.auto_create_topics;

@@ -12,6 +12,7 @@ mod load;
 mod networks;
 mod proxies;
 mod reference;
+mod remote;
 mod security;
 mod settings;
 mod text;
@@ -34,6 +35,7 @@ pub use load::ConfigError;
 pub use networks::NetworkListener;
 pub use proxies::Proxies;
 pub use reference::reference;
+pub use remote::RemoteConfig;
 pub(crate) use security::is_loopback;
 pub use security::{AuthorizationMode, CertificatePrincipal, OidcConfig, SecurityConfig};
 pub use settings::{

@@ -111,6 +111,10 @@ mod tests {
         config.replacement.bootstrap_wait = Some(crate::config::Span::ms(1_000));
         config.journal.partitions_min = 1;
         config.mirror.sources_dir = Some("f".into());
+        for key in ["url", "endpoint", "region", "credentials", "ca"] {
+            let key = KEYS.iter().find(|known| known.name == format!("remote.{key}")).unwrap();
+            assert!((key.put)(&mut config, "t"));
+        }
         config.transactions.timeout_max = crate::config::Span::ms(1_000);
         let mut fields = Vec::new();
         flatten("", &config.print().parse().unwrap(), &mut fields);

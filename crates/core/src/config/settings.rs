@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::RemoteConfig;
 use super::proxies::ProxyConfig;
 use super::security::is_loopback;
 use super::{
@@ -54,6 +55,8 @@ pub struct Settings {
     pub replacement: ReplacementConfig,
     /// The keys in `mirror`.
     pub mirror: MirrorConfig,
+    /// The keys in `remote`.
+    pub remote: RemoteConfig,
     pub(super) proxies: ProxyConfig,
 }
 
@@ -244,6 +247,9 @@ impl Settings {
         }
         if self.mirror != MirrorConfig::default() {
             text += &section("mirror", &self.mirror);
+        }
+        if self.remote != RemoteConfig::default() {
+            text += &section("remote", &self.remote);
         }
         if self.journal != JournalConfig::default() {
             text += &section("journal", &self.journal);

@@ -79,7 +79,8 @@ impl Cluster {
         let leadership = replica.leadership()?;
         let ReplicaState::Coordinator(coordinator) = &replica.state else { return None };
         let coordinator = coordinator.clone();
-        let serves = can_serve(&leadership);
+        // A consumer that found no committed offset during a restore would skip or repeat records.
+        let serves = can_serve(&leadership) && !self.machine().tiering().is_restoring_cluster();
         serves.then(|| LocalCoordinator { cluster: Arc::clone(self), coordinator, leadership })
     }
 

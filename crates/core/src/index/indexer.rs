@@ -98,7 +98,8 @@ impl Indexer {
             if !self.source.0.ptr_eq(&source.0) || self.source.1 != source.1 || has_other_scope {
                 (self.source, self.position) = (source, None);
             }
-            match (replica.as_ref().and_then(|it| it.partition()), lookup) {
+            let partition = replica.as_ref().and_then(|it| it.partition());
+            match (partition.filter(|partition| !partition.awaits_restore()), lookup) {
                 (Some(partition), Some(lookup)) => self.respond(partition, scope, lookup).await,
                 (Some(partition), None) => {
                     due = self.work(partition, scope).await.unwrap_or_else(|err| {
@@ -152,6 +153,9 @@ impl Indexer {
         let mut position = self.position(partition, scope).await?;
         if self.sweep_at <= Instant::now() {
             self.sweep(partition, position, scope.window).await?;
+        }
+        if partition.download(position.next).is_some() {
+            return Ok(Instant::now() + TURN_INTERVAL);
         }
         let end = indexable_end(partition, scope);
         if position.next < end && partition.read_due(self.pause, position.next).is_none() {

@@ -219,6 +219,7 @@ fn indexer(core: &Arc<Core>, cluster: &Arc<Cluster>, group: RaftGroupId) -> mpsc
 
 /// What is indexed of a topic, if anything. Ids are kept for the longest window.
 fn scope(machine: &Machine, topic: TopicId) -> Option<Scope> {
+    machine.refuse_restoring(topic).ok()?;
     let keys = machine.topic(topic).filter(|it| it.state == TopicState::Live)?.configs.key_config();
     let queues = machine.queues().on_topic(topic).filter_map(|it| it.settings.dedup_window_ms);
     let window = queues.map(Duration::from_millis).chain(keys.map(|it| it.dedup_window)).max()?;

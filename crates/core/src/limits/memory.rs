@@ -67,6 +67,7 @@ pub fn total_memory_bytes_max(settings: &Settings) -> u64 {
         + tls_bytes(settings)
         + amqp_transactions.unwrap_or_default()
         + fetch_sessions.unwrap_or_default()
+        + settings.remote.memory_bytes_max()
 }
 
 /// The buffers of all TLS connections. The listeners for clients share `limits.connections`.

@@ -63,6 +63,19 @@ families! {
         FETCH_STREAMS: Gauge "tidelog_fetch_streams" [], "Open fetch streams.";
         FETCHED_BYTES: Gauge "tidelog_fetched_bytes" [], "Bytes read for consumers but not sent yet. Limited by limits.fetch_bytes.";
     }
+    "Tiered storage" {
+        REMOTE_BYTES: Gauge "tidelog_remote_bytes" [], "Bytes in the object store of the partitions that this broker leads.";
+        REMOTE_PENDING_BYTES: Gauge "tidelog_remote_pending_bytes" [], "An estimate of their bytes that wait for an upload.";
+        REMOTE_LAG: Gauge "tidelog_remote_lag_seconds" [], "The age of their oldest record that is not uploaded. A restore would lose this much.";
+        REMOTE_OVERDUE: Gauge "tidelog_remote_overdue_seconds" [], "The most by which such an age exceeds its topic's upload interval.";
+        REMOTE_PROBLEMS: Gauge "tidelog_remote_problems" [], "Different problems of this broker with the store. `tidelog remote status` names them.";
+        REMOTE_CACHE_BYTES: Gauge "tidelog_remote_cache_bytes" [], "The used part of `remote.cache`.";
+        REMOTE_REQUESTS: Counter "tidelog_remote_requests_total" ["operation"], "Requests to the store, without retries: `put`, `get`, `list` or `delete`.";
+        REMOTE_FAILURES: Counter "tidelog_remote_failed_requests_total" ["operation"], "Those that have failed.";
+        REMOTE_UPLOADED_BYTES: Counter "tidelog_remote_uploaded_bytes_total" [], "Bytes that this broker has uploaded.";
+        REMOTE_DOWNLOADED_BYTES: Counter "tidelog_remote_downloaded_bytes_total" [], "Bytes that this broker has downloaded.";
+        REMOTE_DAMAGED_READS: Counter "tidelog_remote_damaged_reads_total" [], "Reads that have failed because an object is missing or corrupt.";
+    }
     "Mirrors" {
         MIRROR_LAG_RECORDS: Gauge "tidelog_mirror_lag_records" ["mirror", "topic"], "Offsets that the source had at the last contact and that are not copied, in the partitions that this broker leads.";
         MIRROR_LAG_SECONDS: Gauge "tidelog_mirror_lag_seconds" ["mirror", "topic"], "The longest time since the copy of one of those partitions was complete. It also grows while the source is unreachable, or the mirror is paused.";

@@ -3,7 +3,7 @@
 //! - `catalogue`: every metric, with its kind, labels and help; `docs/metrics.md` is generated from
 //!   it.
 //! - `page`: the text format.
-//! - `broker`, `partitions`, `groups`, `transactions`, `queues`, `mirrors`, `tls`, `security`, `process`: collect the values.
+//! - `broker`, `partitions`, `groups`, `transactions`, `queues`, `mirrors`, `remote`, `tls`, `security`, `process`: collect the values.
 //!
 //! Apart from those in `counters`, values are collected only when the page is scraped.
 
@@ -18,6 +18,7 @@ mod process;
 mod queues;
 #[cfg(test)]
 mod reference;
+mod remote;
 mod security;
 mod tls;
 mod transactions;
@@ -41,6 +42,7 @@ pub(crate) async fn page(core: &Core) -> String {
         transactions::show(&mut page, core, &cluster);
         queues::show(&mut page, core);
         mirrors::show(&mut page, core, &cluster);
+        remote::show(&mut page, core, &cluster);
     }
     process::show(&mut page);
     page.text()

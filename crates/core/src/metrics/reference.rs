@@ -55,6 +55,7 @@ fn names_follow_the_conventions_of_prometheus() {
             "queue",
             "queue_namespace",
             "mirror",
+            "operation",
             "listener",
             "version",
             "commit",

@@ -28,6 +28,11 @@ pub(super) async fn apply_all(core: &Core, cluster: &Arc<Cluster>) {
         else {
             continue;
         };
+        if cluster.refuse_restoring(replica.group.topic).is_err()
+            && partition.archive().adopted.is_none()
+        {
+            continue;
+        }
         let writes = partition.write_state();
         let end = partition.watermarks().progress.high_watermark;
         if replica.leads() && (writes.revision < wanted.revision || end < writes.handover.end) {

@@ -31,12 +31,16 @@ impl Session {
         // metadata log, and an older broker that cannot decode it would stop applying that log. For
         // the same reason, propose nothing if the level is unchanged.
         machine.dry_run(&command, self.core.now()).map_err(rejected)?;
+        let warnings = Vec::from_iter(crate::tiering::health::upgrade_warning(&machine, level));
         if level != previous && !request.validate_only {
             match cluster.propose(&command, deadline).await? {
                 Outcome::FeatureLevel { .. } => {}
                 other => return Err(unexpected(&other)),
             }
             info!(%previous, %level, "raised the feature level of the cluster");
+            for warning in &warnings {
+                tracing::warn!(warning, "stored configs have an effect from now on");
+            }
         }
         let new = FEATURES.iter().filter(|feature| feature.level > previous);
         let features = new.filter(|feature| feature.level <= level).map(|feature| Feature {
@@ -45,6 +49,11 @@ impl Session {
             allows: feature.allows.to_owned(),
         });
         let features = features.collect();
-        Ok(FinalizeUpgradeResponse { previous_level: previous.0, level: level.0, features })
+        Ok(FinalizeUpgradeResponse {
+            previous_level: previous.0,
+            level: level.0,
+            features,
+            warnings,
+        })
     }
 }

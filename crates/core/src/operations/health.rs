@@ -112,6 +112,7 @@ struct Problems {
     awaited: Vec<AwaitedBroker>,
     queue_warnings: Vec<String>,
     mirror_warnings: Vec<String>,
+    remote_warnings: Vec<String>,
 }
 
 impl Problems {
@@ -127,6 +128,7 @@ impl Problems {
             awaited: availability.awaited_brokers(),
             queue_warnings,
             mirror_warnings: availability.mirror_warnings.clone(),
+            remote_warnings: availability.remote_warnings.clone(),
             ..self
         }
     }
@@ -208,6 +210,7 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
         awaited_brokers: problems.awaited,
         queue_warnings: problems.queue_warnings,
         mirror_warnings: problems.mirror_warnings,
+        remote_warnings: problems.remote_warnings,
         placement_warnings: super::placement::warnings(cluster),
         ..ClusterHealthResponse::default()
     }

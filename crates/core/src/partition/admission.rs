@@ -10,12 +10,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tidelog_proto::v1::Error;
 use tidelog_state::metadata::ContentRules;
+use tidelog_state::partition::RESTORE_REVISION;
 use tidelog_types::batch::{self, Batch, BatchError, BatchView, Codec, Info, Invalid, Rules};
 use tidelog_types::transaction::ProducerIdentity;
 use tidelog_types::{ErrorCode, FeatureLevel, Offset, RaftGroupId, Term, Timestamp, canary, queue};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
+use super::serving::serving_or_restoring;
 use super::{AppendError, Need, Serving, invalid_batch, serving};
 use crate::cluster::Cluster;
 use crate::cluster::hosted::{BatchRules, Replica};
@@ -68,9 +70,12 @@ impl Reserved {
         writer: Writer,
         deadline: Instant,
     ) -> Result<Self, Error> {
-        let Serving { replica, term } = serving(&cluster, group, Need::Leader)?;
+        let find = if matches!(writer, Writer::Mirror(_)) { serving_or_restoring } else { serving };
+        let Serving { replica, term } = find(&cluster, group, Need::Leader)?;
         let mut topic_rules = replica.batch_rules();
-        check_mode(&replica, topic_rules.mode_revision)?;
+        if !matches!(writer, Writer::Mirror(RESTORE_REVISION)) {
+            check_mode(&replica, topic_rules.mode_revision)?;
+        }
         let (base_offset, is_broker, is_transactional) = match writer {
             Writer::Conditional(base_offset) => (base_offset, true, false),
             Writer::Mirror(_) => {

@@ -43,14 +43,16 @@ pub(super) fn append_error(
         ProposeError::Sequence { code, epoch, next_sequence } => {
             let problem = match code {
                 ErrorCode::DuplicateSequence => format!(
-                    "the batch was already written but its offset is no longer known, expected sequence {next_sequence}"
+                    "the batch was already written but its offset is no longer known, expected \
+                     sequence {next_sequence}"
                 ),
                 _ if batch.producer_epoch > epoch => {
                     "expected sequence 0 for a new epoch".to_owned()
                 }
                 _ if batch.producer_epoch < epoch => {
                     format!(
-                        "the producer has since used a newer epoch, expected epoch {} and sequence {next_sequence}",
+                        "the producer has since used a newer epoch, expected epoch {} and \
+                         sequence {next_sequence}",
                         epoch.0
                     )
                 }
@@ -95,8 +97,8 @@ pub(crate) fn propose_error(
         ProposeError::StorageFull => {
             let (broker, floor) = (core.config.broker().0, core.config.storage.free_min);
             let message = format!(
-                "the disk of broker {broker} is full or has less free space than \
-                 storage.free_min = {floor}: writes are rejected until space is freed"
+                "the disk of broker {broker} is full or has less free space than storage.free_min \
+                 = {floor}: writes are rejected until space is freed"
             );
             Error::new(ErrorCode::StorageFull, message).with_retry_after(limits::RETRY_AFTER)
         }
@@ -120,7 +122,7 @@ pub(crate) fn propose_error(
 pub(crate) fn read_error(err: &ReadError) -> Error {
     let code = match err {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-        ReadError::Corrupt(_) => ErrorCode::CorruptMessage,
+        ReadError::Corrupt(_) | ReadError::Lost(_) => ErrorCode::CorruptMessage,
         _ => ErrorCode::StorageError,
     };
     let mut error = Error::new(code, err.to_string());
@@ -132,8 +134,11 @@ pub(crate) fn read_error(err: &ReadError) -> Error {
 /// The error for a client's write to a topic that is a mirror or read-only.
 pub(crate) fn read_only(machine: &Machine, topic: TopicId) -> Error {
     machine.refuse_mirror(topic).err().map(rejected).unwrap_or_else(|| {
-let topic = topic_name(machine, RaftGroupId::new(topic, PartitionId(0)));
-let message = format!("topic {topic} is read-only: write to its successor, or run `tidelog topic mode {topic} --writable`");
-Error::new(ErrorCode::PolicyViolation, message)
-})
+        let topic = topic_name(machine, RaftGroupId::new(topic, PartitionId(0)));
+        let message = format!(
+            "topic {topic} is read-only: write to its successor, or run `tidelog topic mode \
+             {topic} --writable`"
+        );
+        Error::new(ErrorCode::PolicyViolation, message)
+    })
 }

@@ -3,6 +3,9 @@
 //! Every disk read counts against the broker's read throttle. A caller that works in the background,
 //! or for one consumer, also waits for [`LogReader::throttled_until`]. Queues and lookups by key
 //! don't wait, because the requests of other clients would wait with them.
+//!
+//! Records that the replica has evicted come from the object store. A caller that must not wait for it
+//! first asks [`Partition::download`].
 
 use tidelog_raft::{Partition, ReadPause, Watermarks};
 use tidelog_types::batch::{BatchKind, SharedBatch};
@@ -69,6 +72,9 @@ impl LogReader {
         from: Offset,
         bytes_max: usize,
     ) -> Result<Batches, Error> {
+        if self.partition.is_remote(from) {
+            return self.read_remote(from, bytes_max).await;
+        }
         let began = Instant::now();
         let read = self.partition.read_shared(&mut self.pause, from, bytes_max).await;
         core.counters.fetch_read_times.record(began.elapsed());
@@ -92,6 +98,15 @@ impl LogReader {
             }
         }
         Ok(Batches { batches, aborted })
+    }
+
+    /// Only stable records are uploaded, together with their aborted transactions.
+    async fn read_remote(&mut self, from: Offset, bytes_max: usize) -> Result<Batches, Error> {
+        let block =
+            self.partition.read_remote(from, bytes_max).await.map_err(|err| read_error(&err))?;
+        self.refresh(&self.partition.watermarks());
+        let aborted = if self.reads_committed() { block.aborted } else { AbortedSet::default() };
+        Ok(Batches { batches: block.batches, aborted })
     }
 }
 

@@ -40,6 +40,16 @@ impl Serving {
 
 /// Returns the local replica if it meets `need`. Otherwise the error names the leader, if known.
 pub(crate) fn serving(cluster: &Cluster, group: RaftGroupId, need: Need) -> Result<Serving, Error> {
+    cluster.refuse_restoring(group.topic)?;
+    serving_or_restoring(cluster, group, need)
+}
+
+/// Like [`serving`], for the appends that fill a topic during its restore.
+pub(super) fn serving_or_restoring(
+    cluster: &Cluster,
+    group: RaftGroupId,
+    need: Need,
+) -> Result<Serving, Error> {
     let elsewhere = || cluster.not_leader(group);
     let (replica, leadership) = match need {
         Need::Records(_) => {
@@ -54,7 +64,11 @@ pub(crate) fn serving(cluster: &Cluster, group: RaftGroupId, need: Need) -> Resu
     match need {
         Need::LeaderSince(known) if epoch < known => Err(elsewhere()),
         Need::LeaderIn(given) if epoch != given => Err(wrong_epoch(cluster, group, epoch, given)),
-        Need::Records(end) if partition.watermarks().readable < end => Err(elsewhere()),
+        Need::Records(end)
+            if partition.watermarks().readable < end || partition.awaits_restore() =>
+        {
+            Err(elsewhere())
+        }
         _ => Ok(Serving { replica, term: leadership.term }),
     }
 }

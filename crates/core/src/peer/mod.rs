@@ -1,5 +1,5 @@
 //! The services that only brokers call: `RaftService`, `controller`, `propagation`, `transactions`,
-//! `queues`, `activity`, `health`, `mirrors` and `replacement`.
+//! `queues`, `activity`, `health`, `mirrors`, `remote` and `replacement`.
 //!
 //! A broker sends its requests through `cluster::forward`. A forwarded client request arrives at the
 //! ordinary public service on the internal listener.
@@ -11,6 +11,7 @@ mod health;
 mod mirrors;
 mod propagation;
 mod queues;
+mod remote;
 mod replacement;
 mod transactions;
 
@@ -24,6 +25,7 @@ use tidelog_proto::v1::mirror_peer_service_server::MirrorPeerServiceServer;
 use tidelog_proto::v1::propagation_service_server::PropagationServiceServer;
 use tidelog_proto::v1::queue_peer_service_server::QueuePeerServiceServer;
 use tidelog_proto::v1::raft_service_server::{RaftServiceServer, SERVICE_NAME};
+use tidelog_proto::v1::remote_peer_service_server::RemotePeerServiceServer;
 use tidelog_proto::v1::replacement_peer_service_server::ReplacementPeerServiceServer;
 use tidelog_proto::v1::transaction_peer_service_server::TransactionPeerServiceServer;
 use tonic::body::Body;
@@ -79,6 +81,10 @@ impl Core {
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
         Routes::from(router)
             .add_service(mirrors)
+            .add_service(
+                RemotePeerServiceServer::new(remote::RemotePeer(Arc::clone(self)))
+                    .max_decoding_message_size(MESSAGE_BYTES_MAX),
+            )
             .add_service(queues)
             .add_service(ActivityPeerServiceServer::new(activity::ActivityPeer(Arc::clone(self))))
             .add_service(HealthPeerServiceServer::new(health::HealthPeer(Arc::clone(self))))

@@ -19,7 +19,7 @@ use tracing::debug;
 
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
-use crate::{Core, mirror, queues};
+use crate::{Core, mirror, queues, tiering};
 
 /// How long another broker may take to report. It is short because health checks must also work
 /// when brokers hang.
@@ -38,6 +38,7 @@ pub(crate) struct Availability {
     /// The problems of queues, which their leaders report in the same call.
     pub(crate) queue_warnings: Vec<String>,
     pub(crate) mirror_warnings: Vec<String>,
+    pub(crate) remote_warnings: Vec<String>,
 }
 
 impl Availability {
@@ -69,6 +70,8 @@ impl Availability {
         self.writable.extend(report.writable_groups.iter().filter_map(decode));
         self.queue_warnings.extend(report.queue_warnings);
         self.queue_warnings.truncate(queues::health::WARNINGS_MAX);
+        self.remote_warnings.extend(report.remote_warnings);
+        self.remote_warnings.truncate(tiering::health::WARNINGS_MAX);
         self.mirror_warnings.extend(report.mirror_warnings);
         self.mirror_warnings.truncate(mirror::health::WARNINGS_MAX);
         let waits = report.waits.into_iter();
@@ -101,8 +104,12 @@ impl Availability {
 pub(crate) async fn report(core: &Core, cluster: &Cluster) -> ReportAvailabilityResponse {
     let queue_warnings = queues::health::warnings(core);
     let mirror_warnings = mirror::health::warnings(core, cluster);
-    let mut report =
-        ReportAvailabilityResponse { queue_warnings, mirror_warnings, ..Default::default() };
+    let mut report = ReportAvailabilityResponse {
+        queue_warnings,
+        mirror_warnings,
+        remote_warnings: tiering::health::warnings(core, cluster),
+        ..Default::default()
+    };
     if cluster.metadata.is_writable() {
         report.writable_groups.push(encode(RaftGroupId::METADATA));
     }

@@ -133,7 +133,8 @@ fn partition_config(machine: &Machine, group: RaftGroupId) -> Option<PartitionCo
     let (partition, config) = (machine.partition(group)?, machine.topic_config(group.topic)?);
     // A read-only topic keeps all its records, so that a copy of it can resume.
     let is_frozen =
-        machine.mirrors().mode(group.topic).is_some_and(|mode| mode.mode == WriteMode::ReadOnly);
+        machine.mirrors().mode(group.topic).is_some_and(|mode| mode.mode == WriteMode::ReadOnly)
+            || machine.refuse_restoring(group.topic).is_err();
     // A mirror follows its source's log start instead.
     let retains = !is_frozen
         && machine

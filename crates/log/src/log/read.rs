@@ -3,8 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use tidelog_types::batch::{self, Info, SharedBatch};
+use tidelog_types::batch::{SharedBatch, newest_in_batch, record_at};
 use tidelog_types::{Offset, Timestamp};
 
 use super::Log;
@@ -12,7 +11,7 @@ use super::env::Read;
 use super::lookup::{ByteBudget, CHUNK_BYTES_MAX};
 use super::state::State;
 use crate::error::Error;
-use crate::segment::{CHUNK_BYTES, Segment, newest_in_batch};
+use crate::segment::{CHUNK_BYTES, Segment};
 
 impl Log {
     /// Reads whole batches from offset `from` up to `until` or [`Log::written_end`]. May block.
@@ -212,29 +211,6 @@ impl Log {
         })?;
         Ok(found)
     }
-}
-
-/// The maximum decompressed size of a batch that is searched record by record.
-const DECOMPRESSED_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// Finds the first record in a batch whose offset is at least `start` and whose timestamp is at
-/// least `timestamp`. If the batch is too large or malformed, returns its first offset that is at
-/// least `start`. Returns `None` if no record matches, for example because compaction removed it.
-fn record_at(
-    info: &Info,
-    bytes: &Bytes,
-    timestamp: Timestamp,
-    start: Offset,
-) -> Option<(Offset, Timestamp)> {
-    let whole = Some((info.base_offset.max(start), info.max_timestamp));
-    let Ok(records) = batch::records(bytes, DECOMPRESSED_BYTES_MAX) else { return whole };
-    for record in records {
-        let Ok(record) = record else { return whole };
-        if record.timestamp >= timestamp && record.offset >= start {
-            return Some((record.offset, record.timestamp));
-        }
-    }
-    None
 }
 
 impl State {

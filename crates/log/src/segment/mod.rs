@@ -22,7 +22,7 @@ pub(crate) use preallocate::torn_bytes;
 pub(crate) use recycle::RECYCLED;
 pub(crate) use scan::{ScanError, Scanned, Scanner, find_sync_proof};
 pub use slice::SegmentSlice;
-pub(crate) use timestamps::newest_in_batch;
+pub(crate) use tidelog_types::batch::newest_in_batch;
 
 use crate::disk::{self, Disk, File, Open};
 use crate::entry::Header;

@@ -856,6 +856,9 @@ pub struct ReportAvailabilityResponse {
     /// The same for mirrors.
     #[prost(string, repeated, tag = "4")]
     pub mirror_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The same for tiered storage.
+    #[prost(string, repeated, tag = "5")]
+    pub remote_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// TornTailWait is a replica that discarded an incomplete write, and waits for other voters to tell
 /// whether that write was committed.
@@ -1047,6 +1050,49 @@ pub struct CopyOffsetsResponse {
     #[prost(string, tag = "1")]
     pub skipped: ::prost::alloc::string::String,
 }
+/// ReportRemoteRequest selects topics.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportRemoteRequest {
+    /// The ids of the topics.
+    #[prost(string, repeated, tag = "1")]
+    pub topic_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// ReportRemoteResponse is one broker's part of the status.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportRemoteResponse {
+    /// Its replicas of those topics.
+    #[prost(message, repeated, tag = "1")]
+    pub replicas: ::prost::alloc::vec::Vec<RemoteReplica>,
+    /// Its problems that belong to no partition.
+    #[prost(string, repeated, tag = "2")]
+    pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// RemoteReplica is a replica's use of the object store.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoteReplica {
+    /// The position of its topic in the request.
+    #[prost(uint32, tag = "1")]
+    pub topic: u32,
+    /// An encoded RemotePartition.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub partition: ::prost::bytes::Bytes,
+    /// Whether it is the leader.
+    #[prost(bool, tag = "3")]
+    pub is_leader: bool,
+    /// The revision of the archive that it has applied.
+    #[prost(uint64, tag = "4")]
+    pub revision: u64,
+}
+/// RestoreOffsetsRequest has offsets of one consumer group.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreOffsetsRequest {
+    /// An encoded command of the coordinator.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub command: ::prost::bytes::Bytes,
+}
+/// RestoreOffsetsResponse confirms that they are committed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreOffsetsResponse {}
 /// Generated client implementations.
 pub mod raft_service_client {
     #![allow(
@@ -4274,6 +4320,380 @@ pub mod mirror_peer_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.MirrorPeerService";
     impl<T> tonic::server::NamedService for MirrorPeerServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod remote_peer_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// RemotePeerService has the calls between brokers for tiered storage.
+    #[derive(Debug, Clone)]
+    pub struct RemotePeerServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> RemotePeerServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RemotePeerServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            RemotePeerServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// ReportRemote reports the receiving broker's replicas.
+        pub async fn report_remote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportRemoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportRemoteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemotePeerService/ReportRemote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.RemotePeerService", "ReportRemote"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// RestoreOffsets stores a backup's offsets in a coordinator that the receiving broker leads.
+        pub async fn restore_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreOffsetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemotePeerService/RestoreOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.RemotePeerService", "RestoreOffsets"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod remote_peer_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with RemotePeerServiceServer.
+    #[async_trait]
+    pub trait RemotePeerService: std::marker::Send + std::marker::Sync + 'static {
+        /// ReportRemote reports the receiving broker's replicas.
+        async fn report_remote(
+            &self,
+            request: tonic::Request<super::ReportRemoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReportRemoteResponse>,
+            tonic::Status,
+        >;
+        /// RestoreOffsets stores a backup's offsets in a coordinator that the receiving broker leads.
+        async fn restore_offsets(
+            &self,
+            request: tonic::Request<super::RestoreOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreOffsetsResponse>,
+            tonic::Status,
+        >;
+    }
+    /// RemotePeerService has the calls between brokers for tiered storage.
+    #[derive(Debug)]
+    pub struct RemotePeerServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> RemotePeerServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for RemotePeerServiceServer<T>
+    where
+        T: RemotePeerService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.RemotePeerService/ReportRemote" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportRemoteSvc<T: RemotePeerService>(pub Arc<T>);
+                    impl<
+                        T: RemotePeerService,
+                    > tonic::server::UnaryService<super::ReportRemoteRequest>
+                    for ReportRemoteSvc<T> {
+                        type Response = super::ReportRemoteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportRemoteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemotePeerService>::report_remote(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportRemoteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.RemotePeerService/RestoreOffsets" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreOffsetsSvc<T: RemotePeerService>(pub Arc<T>);
+                    impl<
+                        T: RemotePeerService,
+                    > tonic::server::UnaryService<super::RestoreOffsetsRequest>
+                    for RestoreOffsetsSvc<T> {
+                        type Response = super::RestoreOffsetsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreOffsetsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemotePeerService>::restore_offsets(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreOffsetsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for RemotePeerServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.RemotePeerService";
+    impl<T> tonic::server::NamedService for RemotePeerServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -87,6 +87,7 @@
 ///   42 INVALID_REQUEST              INVALID_ARGUMENT    malformed request, or one above a limit
 ///   44 POLICY_VIOLATION             FAILED_PRECONDITION the topic is read-only or a mirror
 /// 1013 MIRROR_SOURCE_FAILED         FAILED_PRECONDITION a mirror cannot use its source
+/// 1014 REMOTE_STORAGE_FAILED        FAILED_PRECONDITION the object store cannot be used
 ///   45 OUT_OF_ORDER_SEQUENCE_NUMBER FAILED_PRECONDITION gap in the producer's sequence
 ///   46 DUPLICATE_SEQUENCE_NUMBER    FAILED_PRECONDITION already written; the offset is no longer known
 ///   47 INVALID_PRODUCER_EPOCH       FAILED_PRECONDITION a newer epoch fenced the producer
@@ -664,6 +665,10 @@ pub struct ClusterHealthResponse {
     /// affect `status`.
     #[prost(string, repeated, tag = "21")]
     pub mirror_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The problems of tiered storage, such as an unavailable store. At most 20. They don't affect
+    /// `status`.
+    #[prost(string, repeated, tag = "22")]
+    pub remote_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// BrokerReplacement is the state of a broker that has lost its disk.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1075,6 +1080,9 @@ pub struct FinalizeUpgradeResponse {
     /// The features enabled by the levels above previous_level, sorted by level.
     #[prost(message, repeated, tag = "3")]
     pub features: ::prost::alloc::vec::Vec<Feature>,
+    /// The stored configs that start to have an effect at the new level.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Feature describes what a feature level enables.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -12438,6 +12446,858 @@ pub mod mirror_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.MirrorService";
     impl<T> tonic::server::NamedService for MirrorServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// DescribeRemoteRequest selects topics.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeRemoteRequest {
+    /// The topics. Without any, all that use the store or are being restored.
+    #[prost(string, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// DescribeRemoteResponse is the state of tiered storage.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeRemoteResponse {
+    /// The responding broker's `remote.url`, or an empty string.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// The topics, sorted by name.
+    #[prost(message, repeated, tag = "2")]
+    pub topics: ::prost::alloc::vec::Vec<RemoteTopic>,
+    /// The deleted topics that can be restored.
+    #[prost(message, repeated, tag = "3")]
+    pub deleted: ::prost::alloc::vec::Vec<RestorableTopic>,
+    /// The problems that belong to no partition, such as a failing backup of the metadata.
+    #[prost(string, repeated, tag = "4")]
+    pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The id of the cluster that this one was restored from, or an empty string.
+    #[prost(string, tag = "5")]
+    pub restored_from: ::prost::alloc::string::String,
+    /// Whether that restore is still running.
+    #[prost(bool, tag = "6")]
+    pub is_restoring: bool,
+    /// Whether this cluster owns that cluster's objects.
+    #[prost(bool, tag = "7")]
+    pub has_taken_over: bool,
+}
+/// RemoteTopic is a topic's use of the store.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RemoteTopic {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `on`, `off`, `deleting` or `restoring`.
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    /// The partitions, in order.
+    #[prost(message, repeated, tag = "3")]
+    pub partitions: ::prost::alloc::vec::Vec<RemotePartition>,
+}
+/// RemotePartition is a partition's use of the store, as its leader sees it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemotePartition {
+    /// The partition.
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// The offsets in the store. Unset if the partition has no leader.
+    #[prost(message, optional, tag = "2")]
+    pub remote: ::core::option::Option<OffsetRange>,
+    /// The offsets on the leader's disk, up to the high watermark.
+    #[prost(message, optional, tag = "3")]
+    pub local: ::core::option::Option<OffsetRange>,
+    /// The size of the records in the store.
+    #[prost(uint64, tag = "4")]
+    pub remote_bytes: u64,
+    /// The number of data objects.
+    #[prost(uint64, tag = "5")]
+    pub objects: u64,
+    /// The size of the leader's log.
+    #[prost(uint64, tag = "6")]
+    pub local_bytes: u64,
+    /// An estimate of the bytes that wait for their upload.
+    #[prost(uint64, tag = "7")]
+    pub pending_bytes: u64,
+    /// The age of the oldest record among them.
+    #[prost(uint64, tag = "8")]
+    pub lag_ms: u64,
+    /// Why an upload, an eviction, a read or the restore fails on some replica.
+    #[prost(string, tag = "9")]
+    pub problem: ::prost::alloc::string::String,
+    /// Whether its restore has yet to finish.
+    #[prost(bool, tag = "10")]
+    pub is_restoring: bool,
+}
+/// RestorableTopic is a deleted topic whose objects still exist.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestorableTopic {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// When it was deleted, in milliseconds since the epoch.
+    #[prost(int64, tag = "2")]
+    pub deleted_time_ms: i64,
+    /// When its objects will be deleted.
+    #[prost(int64, tag = "3")]
+    pub expiry_time_ms: i64,
+}
+/// CheckRemoteRequest selects objects.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckRemoteRequest {
+    /// The topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// 0, or the `next_offset` of the previous response.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    /// Whether to download the objects and verify their checksums, instead of only their sizes.
+    #[prost(bool, tag = "4")]
+    pub read: bool,
+    /// Whether to rebuild a damaged manifest, and to upload damaged objects again from the leader's disk.
+    #[prost(bool, tag = "5")]
+    pub repair: bool,
+}
+/// CheckRemoteResponse is the result for some objects.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckRemoteResponse {
+    /// Where to continue. Unset after the last object.
+    #[prost(uint64, optional, tag = "1")]
+    pub next_offset: ::core::option::Option<u64>,
+    /// The number of data objects that were checked.
+    #[prost(uint64, tag = "2")]
+    pub objects: u64,
+    /// Their size.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// One line for each missing or corrupt object, with its name.
+    #[prost(string, repeated, tag = "4")]
+    pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The problems that were repaired.
+    #[prost(string, repeated, tag = "5")]
+    pub repaired: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// In the last response: the objects that wait for garbage collection.
+    #[prost(uint64, tag = "6")]
+    pub unreferenced: u64,
+    /// In the last response: the names of objects with records that the log has lost, as in an unsafe
+    /// recovery. They are kept until retention passes them.
+    #[prost(string, repeated, tag = "7")]
+    pub orphaned: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// FlushRemoteRequest names a partition.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlushRemoteRequest {
+    /// The topic.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Whether the leader then evicts all its closed segments, so that a move copies little.
+    #[prost(bool, tag = "3")]
+    pub evict: bool,
+}
+/// FlushRemoteResponse says how far the archive reaches.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlushRemoteResponse {
+    /// The offset after the last uploaded record.
+    #[prost(uint64, tag = "1")]
+    pub end_offset: u64,
+}
+/// RestoreClusterRequest selects a backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreClusterRequest {
+    /// If set, it must be the brokers' `remote.url`.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// The id of the lost cluster. Needed only if the store has several.
+    #[prost(string, tag = "2")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// Whether this cluster may delete the lost cluster's objects, which that cluster then stops doing.
+    #[prost(bool, tag = "3")]
+    pub take_over: bool,
+    /// How many offsets each partition skips, so that those of lost records are not reused. The default
+    /// is 1,000,000,000.
+    #[prost(uint64, optional, tag = "4")]
+    pub offset_gap: ::core::option::Option<u64>,
+    /// Only describe what would be restored.
+    #[prost(bool, tag = "5")]
+    pub validate_only: bool,
+}
+/// RestoreClusterResponse describes the backup. After the restore has started, it has only the id.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreClusterResponse {
+    /// The id of the lost cluster.
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// When its metadata was uploaded, in milliseconds since the epoch.
+    #[prost(int64, optional, tag = "2")]
+    pub metadata_time_ms: ::core::option::Option<i64>,
+    /// The topics, sorted by name.
+    #[prost(message, repeated, tag = "3")]
+    pub topics: ::prost::alloc::vec::Vec<RestoredTopic>,
+    /// The numbers of consumer groups, queues, schemas, users and ACLs, as a phrase.
+    #[prost(string, tag = "4")]
+    pub summary: ::prost::alloc::string::String,
+    /// What will differ from the lost cluster.
+    #[prost(string, repeated, tag = "5")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// RestoreTopicRequest names a deleted topic.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTopicRequest {
+    /// The topic. Of several with this name, the one that was deleted last.
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// Another name for the restored topic, or an empty string.
+    #[prost(string, tag = "2")]
+    pub new_name: ::prost::alloc::string::String,
+    /// As in RestoreClusterRequest.
+    #[prost(uint64, optional, tag = "3")]
+    pub offset_gap: ::core::option::Option<u64>,
+    /// Only describe what would be restored.
+    #[prost(bool, tag = "4")]
+    pub validate_only: bool,
+}
+/// RestoreTopicResponse describes the topic's backup.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTopicResponse {
+    /// The topic, under its new name.
+    #[prost(message, optional, tag = "1")]
+    pub topic: ::core::option::Option<RestoredTopic>,
+}
+/// RestoredTopic is what the store has of a topic.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoredTopic {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The number of partitions.
+    #[prost(uint32, tag = "2")]
+    pub partitions: u32,
+    /// False if the topic never used the store, and comes back empty.
+    #[prost(bool, tag = "3")]
+    pub is_tiered: bool,
+    /// The size of its records.
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    /// When the last of them was appended, in milliseconds since the epoch.
+    #[prost(int64, optional, tag = "5")]
+    pub last_append_time_ms: ::core::option::Option<i64>,
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod remote_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// RemoteService manages what a cluster keeps in its object store. Any broker accepts its calls. They
+    /// need Alter on the cluster and the feature level `tiering`, unless noted otherwise. A call that
+    /// cannot use the store fails with REMOTE_STORAGE_FAILED.
+    #[derive(Debug, Clone)]
+    pub struct RemoteServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> RemoteServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RemoteServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            RemoteServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// DescribeRemote returns the progress of uploads and restores. It needs only Describe on the
+        /// cluster, and leaves out the topics that the caller may not describe.
+        pub async fn describe_remote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeRemoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeRemoteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemoteService/DescribeRemote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.RemoteService", "DescribeRemote"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// CheckRemote compares the next objects of one partition with its manifest.
+        pub async fn check_remote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckRemoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckRemoteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemoteService/CheckRemote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.RemoteService", "CheckRemote"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// FlushRemote uploads the stable records of one partition now.
+        pub async fn flush_remote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FlushRemoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FlushRemoteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemoteService/FlushRemote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.RemoteService", "FlushRemote"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// RestoreCluster starts to restore a lost cluster into this one, which must be empty. A repeated
+        /// call changes nothing, unless it adds `take_over`.
+        pub async fn restore_cluster(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemoteService/RestoreCluster",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.RemoteService", "RestoreCluster"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// RestoreTopic starts to restore a deleted topic, under a new id.
+        pub async fn restore_topic(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreTopicRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreTopicResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.RemoteService/RestoreTopic",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.RemoteService", "RestoreTopic"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod remote_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with RemoteServiceServer.
+    #[async_trait]
+    pub trait RemoteService: std::marker::Send + std::marker::Sync + 'static {
+        /// DescribeRemote returns the progress of uploads and restores. It needs only Describe on the
+        /// cluster, and leaves out the topics that the caller may not describe.
+        async fn describe_remote(
+            &self,
+            request: tonic::Request<super::DescribeRemoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeRemoteResponse>,
+            tonic::Status,
+        >;
+        /// CheckRemote compares the next objects of one partition with its manifest.
+        async fn check_remote(
+            &self,
+            request: tonic::Request<super::CheckRemoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckRemoteResponse>,
+            tonic::Status,
+        >;
+        /// FlushRemote uploads the stable records of one partition now.
+        async fn flush_remote(
+            &self,
+            request: tonic::Request<super::FlushRemoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FlushRemoteResponse>,
+            tonic::Status,
+        >;
+        /// RestoreCluster starts to restore a lost cluster into this one, which must be empty. A repeated
+        /// call changes nothing, unless it adds `take_over`.
+        async fn restore_cluster(
+            &self,
+            request: tonic::Request<super::RestoreClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreClusterResponse>,
+            tonic::Status,
+        >;
+        /// RestoreTopic starts to restore a deleted topic, under a new id.
+        async fn restore_topic(
+            &self,
+            request: tonic::Request<super::RestoreTopicRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreTopicResponse>,
+            tonic::Status,
+        >;
+    }
+    /// RemoteService manages what a cluster keeps in its object store. Any broker accepts its calls. They
+    /// need Alter on the cluster and the feature level `tiering`, unless noted otherwise. A call that
+    /// cannot use the store fails with REMOTE_STORAGE_FAILED.
+    #[derive(Debug)]
+    pub struct RemoteServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> RemoteServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for RemoteServiceServer<T>
+    where
+        T: RemoteService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.RemoteService/DescribeRemote" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeRemoteSvc<T: RemoteService>(pub Arc<T>);
+                    impl<
+                        T: RemoteService,
+                    > tonic::server::UnaryService<super::DescribeRemoteRequest>
+                    for DescribeRemoteSvc<T> {
+                        type Response = super::DescribeRemoteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeRemoteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemoteService>::describe_remote(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeRemoteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.RemoteService/CheckRemote" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckRemoteSvc<T: RemoteService>(pub Arc<T>);
+                    impl<
+                        T: RemoteService,
+                    > tonic::server::UnaryService<super::CheckRemoteRequest>
+                    for CheckRemoteSvc<T> {
+                        type Response = super::CheckRemoteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckRemoteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemoteService>::check_remote(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckRemoteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.RemoteService/FlushRemote" => {
+                    #[allow(non_camel_case_types)]
+                    struct FlushRemoteSvc<T: RemoteService>(pub Arc<T>);
+                    impl<
+                        T: RemoteService,
+                    > tonic::server::UnaryService<super::FlushRemoteRequest>
+                    for FlushRemoteSvc<T> {
+                        type Response = super::FlushRemoteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FlushRemoteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemoteService>::flush_remote(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FlushRemoteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.RemoteService/RestoreCluster" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreClusterSvc<T: RemoteService>(pub Arc<T>);
+                    impl<
+                        T: RemoteService,
+                    > tonic::server::UnaryService<super::RestoreClusterRequest>
+                    for RestoreClusterSvc<T> {
+                        type Response = super::RestoreClusterResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreClusterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemoteService>::restore_cluster(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreClusterSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.RemoteService/RestoreTopic" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreTopicSvc<T: RemoteService>(pub Arc<T>);
+                    impl<
+                        T: RemoteService,
+                    > tonic::server::UnaryService<super::RestoreTopicRequest>
+                    for RestoreTopicSvc<T> {
+                        type Response = super::RestoreTopicResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreTopicRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RemoteService>::restore_topic(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreTopicSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for RemoteServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.RemoteService";
+    impl<T> tonic::server::NamedService for RemoteServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -110,7 +110,8 @@ impl Shared {
         configs: &LatestConfigs,
     ) {
         let Some(now) = partition.cleaned_at() else { return };
-        let Progress { compaction: state, high_watermark, .. } = *partition.progress.borrow();
+        let Progress { compaction: state, high_watermark, log_start, .. } =
+            *partition.progress.borrow();
         // The records of an open transaction must not supersede anything, because it may abort.
         let decided = partition.transactions().decided_end(high_watermark);
         let mut closed = closed(&partition.replica.log);
@@ -129,7 +130,9 @@ impl Shared {
             },
             None => None,
         };
-        let tombstones_to = state.tombstones_due(policy, now);
+        let tombstones_to = state
+            .tombstones_due(policy, now)
+            .filter(|end| partition.archive().releases_tombstones(log_start, *end));
         if to.is_none() && mature_to.is_none() && tombstones_to.is_none() {
             return;
         }

@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use futures_util::future::{FutureExt, join_all};
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
+use tidelog_remote::Bucket;
 use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
 use tokio::sync::watch;
@@ -86,6 +87,7 @@ struct Shared {
     peers: Arc<Peers>,
     heartbeats: Arc<HeartbeatTracker>,
     configs: OnceLock<Arc<dyn Configs>>,
+    bucket: OnceLock<Arc<Bucket>>,
     groups: RwLock<BTreeMap<RaftGroupId, Arc<Hosted>>>,
     scrubber: scrub::Scrubber,
     compacted: compaction::Counters,
@@ -187,6 +189,7 @@ impl Node {
             peers,
             heartbeats: Arc::default(),
             configs: OnceLock::new(),
+            bucket: OnceLock::new(),
             groups: RwLock::new(BTreeMap::new()),
             replica_locks: ReplicaLocks::default(),
             log_creator: Arc::default(),
@@ -251,6 +254,17 @@ impl Node {
         // Setting the source fails only on a second call, and the broker calls this once, at
         // startup.
         let _ = self.shared.configs.set(configs);
+    }
+
+    /// Sets the object store. Call this once, before any partition is opened.
+    pub fn set_bucket(&self, bucket: Arc<Bucket>) {
+        self.shared.bucket.get_or_init(|| bucket);
+    }
+
+    /// The object store, if the node has one.
+    #[must_use]
+    pub fn bucket(&self) -> Option<&Arc<Bucket>> {
+        self.shared.bucket.get()
     }
 
     /// Lets small writes share one fsync of the journal while at least `partitions_min` partitions

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use futures_util::future::BoxFuture;
 use openraft::Raft;
 use tidelog_log::{self as log, Log, NewEntry, NewLog};
+use tidelog_remote::RemoteLog;
 use tidelog_state::group;
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogIndex, NodeId, RaftGroupId, Term};
@@ -89,6 +90,7 @@ impl Node {
         let machine = Box::new(PartitionMachine::new(progress));
         let (transactions, has_queues) = (machine.transactions(), machine.has_queues());
         let writes = machine.writes();
+        let tier = machine.tier();
         let log_config = self.log_config(config.segment_bytes);
         let voters = voters.iter().copied().collect();
         let replica =
@@ -130,6 +132,8 @@ impl Node {
             executor: Arc::clone(&self.shared.env.executor),
             config: Arc::new(Mutex::new(config)),
             cleaned_at: Arc::default(),
+            tier,
+            remote: self.bucket().map(|bucket| RemoteLog::new(Arc::clone(bucket), group)),
             suspects: self.shared.scrubber.suspects.clone(),
             space: self.shared.space.subscribe(),
             cache: Arc::clone(&self.shared.cache),

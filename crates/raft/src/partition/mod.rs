@@ -4,9 +4,11 @@
 //! entries. Reads go directly to the log and stop at the high watermark. Retention is decided by
 //! the leader and replicated as a trim command, so all replicas agree on the log start offset.
 
+mod archive;
 mod followers;
 mod queues;
 pub(crate) mod read;
+mod remote_read;
 mod retention;
 pub(crate) mod sequencing;
 pub(crate) mod settings;
@@ -23,6 +25,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use tidelog_log::CacheBudget;
+use tidelog_remote::RemoteLog;
 use tidelog_state::partition::{Command, Transactions, WriteState};
 use tidelog_types::batch::Info;
 use tidelog_types::sync::MutexExt;
@@ -41,6 +44,7 @@ use crate::replica::{Rejected, Replica};
 use crate::store::disk_space::DiskSpace;
 use crate::store::machines::Progress;
 use crate::store::suspect::Suspect;
+use crate::store::tier::Tier;
 use crate::throttle::background::BackgroundThrottle;
 use crate::throttle::reads::ReadShare;
 
@@ -75,6 +79,9 @@ pub struct Partition {
     /// This partition's share of the node's rate limit for disk reads. `None` if there is no limit.
     pub(crate) reads: Option<Arc<ReadShare>>,
     pub(crate) background: Arc<BackgroundThrottle>,
+    pub(crate) tier: Arc<Tier>,
+    /// `None` if the node has no object store.
+    pub(crate) remote: Option<Arc<RemoteLog>>,
 }
 
 /// A future for the result of appending a queued batch. Dropping it does not cancel the append.

@@ -40,6 +40,9 @@ pub enum ReadError {
     /// The disk failed.
     #[error("{0}")]
     Storage(String),
+    /// An object in the object store is missing or corrupt. A retry does not help.
+    #[error("{0}")]
+    Lost(String),
 }
 
 impl Partition {
@@ -95,6 +98,8 @@ impl Partition {
         let readable = self.readable_end(from)?;
         if from >= readable {
             return Ok(Vec::new());
+        } else if self.is_remote(from) {
+            return Ok(self.read_remote(from, bytes_max).await?.batches);
         }
         // Serve recent records directly from the cache, so that they don't queue behind disk reads.
         let bytes_here = bytes_max.min(CACHED_READ_BYTES_MAX);
@@ -109,6 +114,10 @@ impl Partition {
             (log.read_shared(from, readable, bytes_max), at_work.elapsed())
         };
         let (read, took) = executor::read(&*self.executor, timed).await.map_err(storage)?;
+        if read.is_err() && self.is_remote(from) {
+            // The segment was evicted during the read.
+            return Ok(self.read_remote(from, bytes_max).await?.batches);
+        }
         let batches = read.map_err(|err| self.read_error(from, &err))?;
         if let Some(reads) = &self.reads {
             reads.count(batches.iter().map(SharedBatch::size).sum(), began);
@@ -132,7 +141,9 @@ impl Partition {
     pub fn read_due(&self, pause: ReadPause, from: Offset) -> Option<Instant> {
         let readable = self.watermarks().readable;
         let due = self.reads.as_ref().and_then(|reads| reads.due()).max(pause.until(readable));
-        due.filter(|_| from < readable && !self.replica.log.is_in_memory(from))
+        due.filter(|_| {
+            from < readable && !self.replica.log.is_in_memory(from) && !self.is_remote(from)
+        })
     }
 
     /// Returns the end offset of the records written in `term` or earlier, like Kafka's
@@ -156,8 +167,15 @@ impl Partition {
     pub async fn offset_at(&self, at: Timestamp) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         let watermarks = self.watermarks();
         let log = Arc::clone(&self.replica.log);
-        let find = move || log.offset_at(at, watermarks.progress.log_start..watermarks.readable);
+        let start = self.local_start();
+        let find = move || log.offset_at(at, start..watermarks.readable);
         let found = executor::read(&*self.executor, find).await.map_err(storage)?;
+        // Search the archive second, so that it covers the segments that were evicted meanwhile.
+        if self.tier.archive().is_some()
+            && let Some(earlier) = Box::pin(self.remote_offset_at(at, self.local_start())).await?
+        {
+            return Ok(Some(earlier));
+        }
         // `read_error` takes the requested offset, to report it as out of range if it is below the
         // log start offset. A search by timestamp requests no offset, so pass the highest possible
         // one.
@@ -165,12 +183,15 @@ impl Partition {
     }
 
     /// Returns when the leader appended the record at `offset`, or `None` if that record is not
-    /// readable yet.
+    /// readable yet. For a record in the object store, it is the time of the first one in its block.
     ///
     /// # Errors
     /// See [`ReadError`].
     pub async fn append_time_at(&self, offset: Offset) -> Result<Option<Timestamp>, ReadError> {
         let readable = self.readable_end(offset)?;
+        if self.is_remote(offset) {
+            return Box::pin(self.remote_append_time(offset)).await.map(Some);
+        }
         let log = Arc::clone(&self.replica.log);
         let find = move || log.append_time_at(offset, readable);
         let found = executor::read(&*self.executor, find).await.map_err(storage)?;
@@ -183,6 +204,11 @@ impl Partition {
         let Progress { log_start, high_watermark, .. } = watermarks.progress;
         if offset < log_start || offset > high_watermark {
             return Err(ReadError::OutOfRange { offset, log_start, high_watermark });
+        }
+        if self.remote.is_some() && self.awaits_restore() {
+            return Err(ReadError::Retry(
+                "this replica has not applied the topic's restore yet".to_owned(),
+            ));
         }
         Ok(watermarks.readable)
     }
@@ -210,6 +236,6 @@ impl Partition {
     }
 }
 
-fn storage(err: std::io::Error) -> ReadError {
+pub(super) fn storage(err: std::io::Error) -> ReadError {
     ReadError::Storage(err.to_string())
 }

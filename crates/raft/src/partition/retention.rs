@@ -1,5 +1,9 @@
 //! Deletes a partition's old records by age and by size.
 
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tidelog_state::archive::Archive;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, Timestamp};
 use tokio::sync::oneshot;
@@ -21,7 +25,11 @@ impl Partition {
         let lag_max = config.compaction.and_then(|policy| policy.lag_max);
         let age = config.retention.into_iter().chain(lag_max).min();
         let lacks_entry = age.is_some_and(|age| log.roll_expired(age, here));
-        if !log.has_closed() && config.compaction.is_none() && !lacks_entry {
+        if !log.has_closed()
+            && config.compaction.is_none()
+            && !lacks_entry
+            && self.archived().is_none()
+        {
             return;
         }
         let now = self.time_to_clean().await;
@@ -33,9 +41,9 @@ impl Partition {
         // the partition has a minimum age.
         let by = now.unwrap_or(Timestamp(i64::MIN));
         let due = |config: PartitionConfig| {
-            let mut to = log.retention(by, config.retention, config.retention_bytes);
+            let mut to = self.expired(by, config.retention, config.retention_bytes);
             if let Some(age) = latest.age_min(self) {
-                to = to.min(log.retention(by, Some(age), None));
+                to = to.min(self.expired(by, Some(age), None));
             }
             to.filter(|to| *to > self.progress.borrow().log_start)
         };
@@ -51,6 +59,35 @@ impl Partition {
             // The next retention check retries, here or on the partition's next leader.
             tracing::debug!(group = %self.replica.group, %err, "cannot apply retention");
         }
+    }
+
+    /// The offset below which the limits allow records to be deleted, in both tiers. Each offset counts
+    /// once towards `bytes`.
+    fn expired(&self, now: Timestamp, age: Option<Duration>, bytes: Option<u64>) -> Option<Offset> {
+        let remote = self.remote.as_ref().zip(self.archived()).and_then(|(remote, archive)| {
+            // A segment that is partly uploaded is left out, because its share is only an estimate.
+            let later = self
+                .replica
+                .log
+                .segments()
+                .into_iter()
+                .filter(|segment| segment.base_offset >= archive.extent.end);
+            let total = archive.extent.bytes + later.map(|segment| segment.bytes).sum::<u64>();
+            let excess = bytes.map_or(0, |bytes| total.saturating_sub(bytes));
+            // Other partitions must not wait for the store. The next check finds the download done.
+            remote
+                .expired(&archive, age.map(|age| now.saturating_sub(age)), excess)
+                .now_or_never()?
+                .ok()?
+        });
+        self.replica.log.retention(now, age, bytes).max(remote)
+    }
+
+    /// The archive, if it may have records that the local log lacks.
+    fn archived(&self) -> Option<Archive> {
+        self.tier
+            .archive()
+            .filter(|archive| archive.may_be_only_copy(self.progress.borrow().log_start))
     }
 
     /// Returns the wall-clock time that the last [`Partition::retain`] used, or `None` on a
@@ -82,6 +119,7 @@ impl Partition {
     fn earlier(&self) -> Timestamp {
         let (segments, config) = (self.replica.log.segments(), self.config());
         let oldest = segments.first().map_or(0, |segment| segment.append_time.0);
+        let oldest = self.archived().map_or(oldest, |archive| archive.extent.first_append.0);
         Timestamp(match (config.retention, config.compaction) {
             // The time when the oldest segment expires.
             (Some(retention), None) if oldest != 0 => {

@@ -151,7 +151,8 @@ impl Applier {
     /// start of that segment becomes the next Raft snapshot, so earlier segments can be deleted.
     fn snapshot_index(&self) -> Option<LogIndex> {
         let retained = self.machine.retained_from().filter(|_| !canary!(PurgeTakesRetained));
-        let keep_from = retained.unwrap_or(Offset(u64::MAX));
+        // After a restart, the machine does not know that this replica has evicted segments.
+        let keep_from = retained.unwrap_or(Offset(u64::MAX)).max(self.log.log_start());
         // Find the newest segment that starts at or before `keep_from` and has `started` set. That
         // flag means that the segment has a checkpoint, or begins at index 0 and so needs none. If
         // the segment at index 0 were skipped, we could pick a later segment and delete records

@@ -6,12 +6,14 @@ use std::sync::{Arc, RwLock};
 
 use openraft::EntryPayload;
 use smallvec::SmallVec;
+use tidelog_state::archive::ArchiveCommand;
 use tidelog_state::{group, metadata, partition, queue, transaction};
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogPosition, Offset, Term};
 use tokio::sync::watch;
 
 use super::applier::Machine;
+use super::tier::Tier;
 use crate::config::{Entry, Outcome, Proposal};
 
 /// A summary of the state that a replica has applied.
@@ -44,12 +46,13 @@ pub(crate) struct PartitionMachine {
     transactions: watch::Sender<Arc<partition::Transactions>>,
     has_queues: Arc<AtomicBool>,
     writes: watch::Sender<Arc<partition::WriteState>>,
+    tier: Arc<Tier>,
 }
 
 impl PartitionMachine {
     pub(crate) fn new(progress: watch::Sender<Progress>) -> Self {
-        let (transactions, has_queues, writes) = Default::default();
-        Self { state: partition::Machine::new(), progress, transactions, has_queues, writes }
+        let (transactions, has_queues, writes, tier) = Default::default();
+        Self { state: partition::Machine::new(), progress, transactions, has_queues, writes, tier }
     }
 
     pub(crate) fn writes(&self) -> watch::Receiver<Arc<partition::WriteState>> {
@@ -63,6 +66,10 @@ impl PartitionMachine {
     pub(crate) fn transactions(&self) -> watch::Receiver<Arc<partition::Transactions>> {
         self.transactions.subscribe()
     }
+
+    pub(crate) fn tier(&self) -> Arc<Tier> {
+        Arc::clone(&self.tier)
+    }
 }
 
 impl Machine for PartitionMachine {
@@ -75,6 +82,16 @@ impl Machine for PartitionMachine {
         let event = match &entry.payload {
             EntryPayload::Blank => partition::Event::Blank,
             EntryPayload::Membership(_) => partition::Event::Membership,
+            EntryPayload::Normal(Proposal::Command { append_time, body })
+                if ArchiveCommand::is_encoded_in(body) =>
+            {
+                let command = ArchiveCommand::decode(body).map_err(io::Error::other)?;
+                return Ok(Outcome::Partition(self.state.apply_archive_command(
+                    entry.position(),
+                    &command,
+                    *append_time,
+                )));
+            }
             EntryPayload::Normal(Proposal::Command { append_time, body })
                 if partition::ModeCommand::is_encoded_in(body) =>
             {
@@ -128,6 +145,7 @@ impl Machine for PartitionMachine {
         if !Arc::ptr_eq(&self.writes.borrow(), self.state.write_state()) {
             self.writes.send_replace(Arc::clone(self.state.write_state()));
         }
+        self.tier.publish(self.state.archive());
         // Publish the progress last. A reader that saw the new high watermark with the old
         // transactions would take the records of a new transaction for committed ones.
         if !Arc::ptr_eq(&self.transactions.borrow(), self.state.transactions()) {
@@ -145,7 +163,7 @@ impl Machine for PartitionMachine {
     }
 
     fn retained_from(&self) -> Option<Offset> {
-        Some(self.state.log_start())
+        Some(self.state.log_start().max(self.tier.evicted_to()))
     }
 }
 

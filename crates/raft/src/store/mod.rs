@@ -19,3 +19,4 @@ mod order;
 #[cfg(test)]
 mod suite;
 pub(crate) mod suspect;
+pub(crate) mod tier;

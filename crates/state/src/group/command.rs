@@ -7,6 +7,7 @@
 //!   3 leave          6 commit     9 delete offsets
 //!  10 kafka, see `kafka/encoding.rs`
 //!  11 stage offsets  12 end transaction, see `transaction/encoding.rs` for identities and markers
+//!  13 restore
 //!
 //! join        member text | instance option text | client_id text | subscription
 //!             | session_timeout_ms u32 | rebalance_timeout_ms u32
@@ -149,6 +150,13 @@ pub enum Command {
         /// The transaction and its result.
         marker: Marker,
     },
+    /// Stores the offsets of a backup, where the group has none. It needs the feature level `tiering`.
+    Restore {
+        /// The group.
+        group: GroupName,
+        /// The offsets.
+        offsets: Vec<OffsetChange>,
+    },
 }
 
 /// The identity and settings that a member sends when it joins.
@@ -224,6 +232,7 @@ impl Command {
             | Self::Resolve { group, .. }
             | Self::Commit { group, .. }
             | Self::Seek { group, .. }
+            | Self::Restore { group, .. }
             | Self::Delete { group }
             | Self::DeleteOffsets { group, .. }
             | Self::Kafka { group, .. }
@@ -251,6 +260,7 @@ impl Command {
             Self::Join { .. }
             | Self::Commit { committer: None, .. }
             | Self::Seek { .. }
+            | Self::Restore { .. }
             | Self::StageOffsets { .. } => true,
             Self::Kafka { command, .. } => command.creates_group(),
             _ => false,
@@ -271,6 +281,7 @@ impl Command {
             Self::Kafka { .. } => 10,
             Self::StageOffsets { .. } => 11,
             Self::EndTransaction { .. } => 12,
+            Self::Restore { .. } => 13,
         }
     }
 }
@@ -302,6 +313,7 @@ fn write_body(writer: &mut Writer, command: &Command) {
             writer.u128(*token);
             writer.list(offsets.iter(), write_offset);
         }
+        Command::Restore { group: _, offsets } => writer.list(offsets.iter(), write_offset),
         Command::Delete { group: _ } => {}
         Command::DeleteOffsets { group: _, partitions } => {
             writer.list(partitions.iter(), write_partition);
@@ -348,6 +360,7 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
             offsets: reader.list(read_offset)?,
         },
         12 => Command::EndTransaction { group, marker: read_marker(reader)? },
+        13 => Command::Restore { group, offsets: reader.list(read_offset)? },
         _ => return Err(reader.malformed()),
     })
 }

@@ -170,6 +170,7 @@ impl Machine {
                 let (before, changed) = group.seek(*token, offsets, now)?;
                 Ok((Outcome::Sought(before), changed))
             }
+            Command::Restore { offsets, .. } => group.restore(offsets, now).map(done),
             Command::Delete { .. } => unreachable!("handled above"),
             Command::DeleteOffsets { partitions, .. } => group.delete_offsets(partitions).map(done),
             Command::Kafka { command, .. } => group.apply_kafka(command, index, now),

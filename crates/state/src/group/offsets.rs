@@ -172,6 +172,23 @@ impl Group {
         self.offsets.insert(change.key(), committed.clone());
         committed
     }
+
+    /// Stores those of `offsets` that the group lacks. Returns whether there were any.
+    pub(super) fn restore(
+        &mut self,
+        offsets: &[OffsetChange],
+        now: Timestamp,
+    ) -> Result<bool, Rejection> {
+        offsets.iter().try_for_each(OffsetChange::check)?;
+        self.check_offset_limit(&Vec::from_iter(offsets.iter().map(OffsetChange::key)))?;
+        let before = self.offsets.len();
+        for change in offsets {
+            if !self.offsets.contains_key(&change.key()) {
+                self.store(change, now);
+            }
+        }
+        Ok(self.offsets.len() > before)
+    }
 }
 
 impl OffsetChange {

@@ -5,7 +5,9 @@
 
 use tidelog_types::{BrokerId, FeatureLevel, LogPosition, NodeId, RaftGroupId, Term, TopicId};
 
-use super::{BrokerSpec, ClusterId, MirrorChange, QueueChange, SchemaChange, SecurityChange};
+use super::{
+    BrokerSpec, ClusterId, MirrorChange, QueueChange, SchemaChange, SecurityChange, TieringChange,
+};
 
 /// A command to the metadata Raft group. Every command is safe to propose again if its response was
 /// lost.
@@ -179,6 +181,11 @@ pub enum Command {
         topics: Vec<TopicId>,
         /// False to make them writable.
         is_read_only: bool,
+    },
+    /// Changes what the cluster knows about its object store. Needs [`FeatureLevel::TIERING`].
+    ChangeTiering {
+        /// The change.
+        change: TieringChange,
     },
 }
 

@@ -14,6 +14,7 @@
 //!   22 change schemas (see `schemas/encoding.rs`)
 //!   23 change mirror (see `mirrors/encoding.rs`)
 //!   24 set read-only
+//!   25 change tiering (see `tiering/encoding.rs`)
 //! ```
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
@@ -26,6 +27,7 @@ use super::security::{read_change, write_change};
 use super::{
     Address, AssignmentTarget, BrokerSpec, ClusterId, Command, ConfigChange, ConfigScope,
     LeaderReport, MembersReport, MirrorChange, PartitionMove, QueueChange, SchemaChange, Software,
+    TieringChange,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
@@ -158,6 +160,7 @@ fn write_command(writer: &mut Writer, command: &Command) {
             writer.tag(24).list(topics.iter().map(|topic| topic.0), Writer::u128);
             writer.flag(*is_read_only);
         }
+        Command::ChangeTiering { change } => change.write(writer.tag(25)),
     }
 }
 
@@ -236,6 +239,7 @@ fn read_command(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
             topics: reader.list(|reader| reader.u128().map(TopicId))?,
             is_read_only: reader.flag()?,
         },
+        25 => Command::ChangeTiering { change: TieringChange::read(reader)? },
         _ => return Err(reader.malformed()),
     })
 }

@@ -7,6 +7,7 @@ use tidelog_types::{ErrorCode, FeatureLevel};
 
 use super::config_key::truncate;
 use super::leaders::LEADER_RACKS;
+use super::tiering::policy::UPLOAD_INTERVAL_MS;
 use super::{ConfigKey, ConfigSpec, ConfigValue, InvalidConfig, Rejection};
 
 /// The set of config keys and values to accept, which depends on the cluster's feature level.
@@ -82,7 +83,11 @@ impl ConfigOverrides {
     pub(super) fn first_event_config(&self) -> Option<&'static str> {
         let is_for_events =
             |name: &&str| ConfigSpec::find(name).is_some_and(|it| it.since.is_some());
-        self.further.keys().copied().filter(|name| *name != LEADER_RACKS).find(is_for_events)
+        self.further
+            .keys()
+            .copied()
+            .filter(|name| ![LEADER_RACKS, UPLOAD_INTERVAL_MS].contains(name))
+            .find(is_for_events)
     }
 
     /// The names and values of all configs set in this scope.

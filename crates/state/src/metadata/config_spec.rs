@@ -22,6 +22,7 @@ use super::event_config::{
 };
 use super::leaders::LEADER_RACKS;
 use super::queues::QUEUE_PROTECTION;
+use super::tiering::policy;
 
 pub(super) const TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
 pub(super) const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
@@ -146,8 +147,8 @@ static SPECS: &[ConfigSpec] = &[
     for_keys(KEY_VERSIONS, Rule::Flag { default: false }),
     ConfigSpec { since: Some(FeatureLevel::ZONES), ..enforced(LEADER_RACKS, Rule::Racks) },
     stored("leader.replication.throttled.replicas", Rule::Replicas),
-    stored("local.retention.bytes", Rule::number(-2, -2..=LONG_MAX, "bytes")),
-    stored("local.retention.ms", Rule::number(-2, -2..=LONG_MAX, "ms")),
+    enforced(policy::LOCAL_RETENTION_BYTES, Rule::number(-2, -2..=LONG_MAX, "bytes")),
+    enforced(policy::LOCAL_RETENTION_MS, Rule::number(-2, -2..=LONG_MAX, "ms")),
     unchanged(ConfigKey::MaxCompactionLagMs),
     stored("max.decompressed.message.bytes", Rule::number(INT_MAX - 8, 1..=INT_MAX, "bytes")),
     with_range(ConfigKey::MaxMessageBytes, 0..=INT_MAX),
@@ -165,10 +166,17 @@ static SPECS: &[ConfigSpec] = &[
     for_schemas(RECORD_FORMAT, &["any", "cloudevents"]),
     stored("remote.copy.lag.bytes", Rule::number(0, -1..=LONG_MAX, "bytes")),
     stored("remote.copy.lag.ms", Rule::number(0, -1..=LONG_MAX, "ms")),
-    stored("remote.log.copy.disable", Rule::Flag { default: false }),
-    stored("remote.log.delete.on.disable", Rule::Flag { default: false }),
-    stored("remote.storage.enable", Rule::Flag { default: false }),
+    enforced(policy::COPY_DISABLE, Rule::Flag { default: false }),
+    enforced(policy::DELETE_ON_DISABLE, Rule::Flag { default: false }),
+    enforced(policy::ENABLE, Rule::Flag { default: false }),
     // Any negative size means no limit.
+    ConfigSpec {
+        since: Some(FeatureLevel::TIERING),
+        ..enforced(
+            policy::UPLOAD_INTERVAL_MS,
+            Rule::number(policy::UPLOAD_INTERVAL_MS_DEFAULT, 100..=86_400_000, "ms"),
+        )
+    },
     with_range(ConfigKey::RetentionBytes, i64::MIN..=LONG_MAX),
     with_range(ConfigKey::RetentionMs, 0..=LONG_MAX),
     with_range(ConfigKey::SegmentBytes, 14..=INT_MAX),

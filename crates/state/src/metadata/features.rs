@@ -56,6 +56,7 @@ impl Machine {
                 self.require(FeatureLevel::SCHEMAS, "the schema registry")
             }
             Command::ChangeMirror { .. } => self.require(FeatureLevel::MIRRORING, "a mirror"),
+            Command::ChangeTiering { .. } => self.require(FeatureLevel::TIERING, "tiered storage"),
             Command::SetReadOnly { .. } => {
                 self.require(FeatureLevel::MIRRORING, "a read-only topic")
             }

@@ -15,7 +15,7 @@ use super::{
     AssignmentTarget, Broker, CONFIG_KEYS, Change, ClusterId, Command, ConfigChange, ConfigEntry,
     ConfigOverrides, ConfigScope, Leader, LeaderReport, MirrorTables, Outcome, Partition,
     PartitionState, QueueTables, Rejection, Reply, SchemaTables, ScopedConfig, SecurityTables,
-    TimestampPolicy, Topic, TopicConfig, TopicState,
+    TieringTables, TimestampPolicy, Topic, TopicConfig, TopicState,
 };
 use crate::DecodeError;
 
@@ -59,6 +59,7 @@ pub struct Machine {
     pub(super) queues: Arc<QueueTables>,
     pub(super) schemas: Arc<SchemaTables>,
     pub(super) mirrors: Arc<MirrorTables>,
+    pub(super) tiering: Arc<TieringTables>,
 }
 
 impl Machine {
@@ -317,9 +318,13 @@ impl Machine {
             Command::RenewBroker { broker, token } => self.renew(*broker, *token, changes),
             Command::JoinBroker { token } => self.join(*token, changes),
             Command::CreateTopic { .. } => self.create_topic(command, append_time, changes),
-            Command::DeleteTopic { topic } => self.delete_topic(*topic, changes),
+            Command::DeleteTopic { topic } => self.delete_topic(*topic, append_time, changes),
+            Command::ChangeTiering { change } => self.change_tiering(change, append_time, changes),
             Command::SetConfigs { scope, changes: wanted } => {
+                self.refuse_configs_during_restore(*scope)?;
+                let tiered = self.tiered_in(*scope);
                 self.set_configs(*scope, wanted, changes)
+                    .inspect(|_| self.remember_untiered(tiered))
             }
             Command::ReportLeaders { reports } => Ok(self.report_leaders(reports, changes)),
             Command::ReportDeleted { node, topics } => {

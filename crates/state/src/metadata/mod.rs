@@ -74,6 +74,7 @@ mod schemas;
 mod security;
 mod snapshot;
 mod software;
+mod tiering;
 mod topic;
 mod topics;
 
@@ -114,6 +115,7 @@ pub use security::{
 };
 pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use software::Software;
+pub use tiering::{DeletedTopic, TierMode, TierPolicy, TieringChange, TieringTables};
 pub use topic::{
     Leader, Leaving, PARTITIONS_MAX, PARTITIONS_PER_TOPIC_DEFAULT, PARTITIONS_PER_TOPIC_MAX,
     Partition, PartitionState, REPLICATION_FACTOR_DEFAULT_MAX, REPLICATION_FACTOR_MAX, TOPICS_MAX,

@@ -35,7 +35,8 @@
 //! layout of version 10, and is written only while a queue has priorities or a byte limit.
 //!
 //! While there is a mirror or a write mode, the version is 12: a snapshot of an earlier version with
-//! its length in front, followed by the tables of `mirrors/encoding.rs`.
+//! its length in front, followed by the tables of `mirrors/encoding.rs`. Version 13 adds those of
+//! `tiering/encoding.rs`, once they are not empty.
 //!
 //! A broker's software version is encoded as an extra address; see `software.rs`.
 //!
@@ -53,13 +54,15 @@ use super::config_overrides::Catalog;
 use super::security::{read_tables, write_tables};
 use super::{
     Broker, ClusterId, ConfigOverrides, Leader, Leaving, Machine, MirrorTables, Partition,
-    PartitionState, QueueTables, SchemaTables, Topic, TopicState,
+    PartitionState, QueueTables, SchemaTables, TieringTables, Topic, TopicState,
 };
 use crate::DecodeError;
 use crate::codec::{Reader, Writer};
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 12;
+pub const VERSION: u8 = 13;
+/// The version written while the tiering tables are empty.
+const VERSION_OF_MIRRORS: u8 = 12;
 /// The snapshot version written while a queue has lanes.
 const VERSION_OF_LANES: u8 = 11;
 
@@ -93,12 +96,16 @@ const VERSION_OF_FIRST_LEVEL: u8 = 3;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     let base = encode_without_mirrors(machine);
-    if machine.mirrors.is_empty() {
+    let has_tiering = *machine.tiering != TieringTables::default();
+    if machine.mirrors.is_empty() && !has_tiering {
         return base;
     }
-    let mut writer = Writer::new(VERSION);
+    let mut writer = Writer::new(if has_tiering { VERSION } else { VERSION_OF_MIRRORS });
     writer.blob(&base);
     machine.mirrors.write(&mut writer);
+    if has_tiering {
+        machine.tiering.write(&mut writer);
+    }
     writer.finish()
 }
 
@@ -109,7 +116,11 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     }
     reader.read_all(|reader| {
         let base = decode_without_mirrors(reader.blob()?)?;
-        Ok(Machine { mirrors: Arc::new(MirrorTables::read(reader)?), ..base })
+        let mirrors = Arc::new(MirrorTables::read(reader)?);
+        let tiering = (reader.version() > VERSION_OF_MIRRORS)
+            .then(|| TieringTables::read(reader))
+            .transpose()?;
+        Ok(Machine { mirrors, tiering: Arc::new(tiering.unwrap_or_default()), ..base })
     })
 }
 
@@ -237,6 +248,7 @@ fn decode_without_mirrors(bytes: &[u8]) -> Result<Machine, DecodeError> {
         queues,
         schemas,
         mirrors: Arc::default(),
+        tiering: Arc::default(),
     })
 }
 
@@ -298,14 +310,14 @@ fn read_broker(reader: &mut Reader<'_>) -> Result<Broker, DecodeError> {
     Ok(Broker { id, incarnation, rack, addresses, software, is_draining, incarnation_token })
 }
 
-fn write_configs(writer: &mut Writer, configs: &ConfigOverrides) {
+pub(super) fn write_configs(writer: &mut Writer, configs: &ConfigOverrides) {
     writer.list(configs.texts().into_iter(), |writer, (name, value)| {
         writer.text(name);
         writer.text(&value);
     });
 }
 
-fn read_configs(reader: &mut Reader<'_>) -> Result<ConfigOverrides, DecodeError> {
+pub(super) fn read_configs(reader: &mut Reader<'_>) -> Result<ConfigOverrides, DecodeError> {
     let pairs = reader.list(|reader| Ok((reader.text()?, reader.text()?)))?;
     let mut configs = ConfigOverrides::default();
     let catalog =

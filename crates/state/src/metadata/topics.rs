@@ -119,6 +119,7 @@ impl Machine {
         if id.is_internal() {
             return Err(internal_topic(id));
         }
+        self.refuse_restoring(id)?;
         let live = self.topics.get(&id).filter(|topic| topic.state == TopicState::Live);
         live.ok_or_else(|| unknown_topic(id))
     }
@@ -139,10 +140,16 @@ impl Machine {
     }
 
     /// Deletes a topic. A retry succeeds as long as the deletion is still in progress.
-    pub(super) fn delete_topic(&mut self, id: TopicId, changes: &mut Vec<Change>) -> Reply {
+    pub(super) fn delete_topic(
+        &mut self,
+        id: TopicId,
+        now: Timestamp,
+        changes: &mut Vec<Change>,
+    ) -> Reply {
         if id.is_internal() {
             return Err(internal_topic(id));
         }
+        self.remember_deleted(id, now);
         let Some(topic) = self.topics.get_mut(&id) else { return Err(unknown_topic(id)) };
         if topic.state == TopicState::Deleting {
             return Ok(Outcome::TopicDeleted);
@@ -233,7 +240,7 @@ impl Machine {
         Ok(())
     }
 
-    fn check_replication_factor(&self, wanted: Option<u32>) -> Result<u32, Rejection> {
+    pub(super) fn check_replication_factor(&self, wanted: Option<u32>) -> Result<u32, Rejection> {
         let brokers = u32::try_from(self.eligible_brokers().count()).unwrap_or(u32::MAX);
         let max = brokers.min(REPLICATION_FACTOR_MAX);
         let factor = wanted.unwrap_or(max.min(REPLICATION_FACTOR_DEFAULT_MAX));
@@ -253,7 +260,7 @@ impl Machine {
 
     /// The brokers to place new replicas on, with their racks. From [`FeatureLevel::PLACEMENT`] on,
     /// unreachable brokers are included only if there are too few reachable ones.
-    fn candidates(
+    pub(super) fn candidates(
         &self,
         replication_factor: u32,
         unreachable: &[BrokerId],

@@ -13,6 +13,7 @@ use super::{
     Command, Compaction, Event, ModeCommand, Outcome, Transactions, WriteMode, WriteState,
 };
 use crate::DecodeError;
+use crate::archive::Archive;
 use crate::queue;
 use crate::transaction::Ended;
 
@@ -41,6 +42,7 @@ pub struct Machine {
     pub(super) queues: Arc<queue::Tables>,
     /// Shared with the leader's tasks, and copied when it changes.
     pub(super) writes: Arc<WriteState>,
+    pub(super) archive: Archive,
 }
 
 impl Default for Machine {
@@ -70,6 +72,7 @@ impl Machine {
             ended: Ended::default(),
             queues: Arc::default(),
             writes: Arc::default(),
+            archive: Archive::default(),
         }
     }
 
@@ -116,7 +119,10 @@ impl Machine {
                 self.raise_time(append_time);
                 self.trim(to)
             }
-            Event::Command { append_time, command: Command::Compact(goal) } => {
+            Event::Command { append_time, command: Command::Compact(mut goal) } => {
+                if !self.archive.releases_tombstones(self.log_start, goal.tombstones_to) {
+                    goal.tombstones_to = Offset::ZERO;
+                }
                 self.raise_time(append_time);
                 let decided = self.transactions.decided_end(self.high_watermark);
                 self.compaction.apply(goal, decided.max(self.compaction.to), self.append_time);
@@ -270,7 +276,7 @@ impl Machine {
         super::snapshot::decode(bytes)
     }
 
-    fn advance(&mut self, position: LogPosition) {
+    pub(super) fn advance(&mut self, position: LogPosition) {
         if let Some(applied) = self.applied {
             assert_eq!(position.index, applied.index.next(), "entries are applied in order");
             assert!(position.term >= applied.term, "terms never decrease");
@@ -282,7 +288,7 @@ impl Machine {
         self.applied = Some(position);
     }
 
-    fn raise_time(&mut self, append_time: Timestamp) {
+    pub(super) fn raise_time(&mut self, append_time: Timestamp) {
         self.append_time = self.append_time.max(append_time);
     }
 
@@ -353,7 +359,7 @@ impl Machine {
         }
     }
 
-    fn trim(&mut self, to: Offset) -> Outcome {
+    pub(super) fn trim(&mut self, to: Offset) -> Outcome {
         self.log_start = to.clamp(self.log_start, self.high_watermark);
         self.epochs.trim(self.log_start);
         if self.transactions.aborted().starts_below(self.log_start) {

@@ -58,6 +58,7 @@
 //! The invariants are listed on [`Machine`], [`Sequencer`] and [`Compaction`].
 
 mod aborted;
+mod archiving;
 mod command;
 mod compaction;
 mod decision;
@@ -92,7 +93,10 @@ pub use snapshot::VERSION as SNAPSHOT_VERSION;
 pub use time_guard::{CLOCK_STEP_MS_MAX, ClockJump};
 pub use transaction_gate::OPEN_TRANSACTIONS_MAX;
 pub use transactions::{OpenTransaction, Transactions};
-pub use write_mode::{MIRROR_OFFSET_MAX, ModeCommand, SourceCheckpoint, WriteMode, WriteState};
+pub use write_mode::{
+    MIRROR_OFFSET_MAX, ModeCommand, RESTORE_REVISION, SourceCheckpoint, WriteMode, WriteState,
+};
+pub(crate) use write_mode::{read_range, write_range};
 
 #[allow(deprecated, reason = "keeps the old paths working")]
 pub use crate::deprecated::{Answer, BatchAnswer};

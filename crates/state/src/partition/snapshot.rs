@@ -26,7 +26,8 @@
 //! ```
 //!
 //! A partition whose write mode was ever set has version 7: a snapshot of an earlier version with its
-//! length in front, followed by the state of `write_mode.rs`.
+//! length in front, followed by the state of `write_mode.rs`. If it ever had an archive, the version is
+//! 8, and the state of `archive/replicated.rs` follows too.
 //!
 //! Writing the lowest possible version lets older builds read the snapshots during an upgrade.
 
@@ -39,12 +40,15 @@ use super::producers::{BATCHES_REMEMBERED, BatchMetadata, Limits, Producer, Prod
 use super::stable_times::StableTimes;
 use super::{Compaction, Machine, Mature, Transactions, WriteState};
 use crate::DecodeError;
+use crate::archive::Archive;
 use crate::codec::{Reader, Writer};
 use crate::queue::Tables;
 use crate::transaction::Ended;
 
 /// The newest snapshot version that this build reads and writes.
-pub const VERSION: u8 = 7;
+pub const VERSION: u8 = 8;
+/// The version written for a partition that never had an archive.
+const VERSION_WITHOUT_ARCHIVE: u8 = 7;
 /// The version written for a partition whose write mode was never set.
 const VERSION_WITHOUT_MODE: u8 = 6;
 
@@ -66,12 +70,16 @@ const VERSION_WITHOUT_COMPACTION: u8 = 1;
 
 pub(super) fn encode(machine: &Machine) -> Vec<u8> {
     let base = encode_without_mode(machine);
-    if *machine.writes == WriteState::default() {
+    let has_archive = machine.archive != Archive::default();
+    if !has_archive && *machine.writes == WriteState::default() {
         return base;
     }
-    let mut writer = Writer::new(VERSION);
+    let mut writer = Writer::new(if has_archive { VERSION } else { VERSION_WITHOUT_ARCHIVE });
     writer.blob(&base);
     machine.writes.write(&mut writer);
+    if has_archive {
+        machine.archive.write(&mut writer);
+    }
     writer.finish()
 }
 
@@ -82,7 +90,13 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Machine, DecodeError> {
     }
     reader.read_all(|reader| {
         let base = decode_without_mode(reader.blob()?)?;
-        Ok(Machine { writes: Arc::new(WriteState::read(reader)?), ..base })
+        let writes = Arc::new(WriteState::read(reader)?);
+        let archive = if reader.version() > VERSION_WITHOUT_ARCHIVE {
+            Archive::read(reader)?
+        } else {
+            Archive::default()
+        };
+        Ok(Machine { writes, archive, ..base })
     })
 }
 
@@ -193,6 +207,7 @@ fn decode_without_mode(bytes: &[u8]) -> Result<Machine, DecodeError> {
         ended,
         queues: Arc::new(queues),
         writes: Arc::default(),
+        archive: Archive::default(),
     })
 }
 

@@ -29,6 +29,9 @@ const CHECKPOINT: u8 = 17;
 /// the gap batches that a source can make a partition write.
 pub const MIRROR_OFFSET_MAX: u64 = 1 << 48;
 
+/// The revision of the mode in which a restore fills a new partition. The metadata has a higher one.
+pub const RESTORE_REVISION: u64 = 1;
+
 /// Who may write to a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -245,11 +248,11 @@ impl SourceCheckpoint {
     }
 }
 
-fn write_range(writer: &mut Writer, range: Range<Offset>) {
+pub(crate) fn write_range(writer: &mut Writer, range: Range<Offset>) {
     writer.u64(range.start.0);
     writer.u64(range.end.0);
 }
 
-fn read_range(reader: &mut Reader<'_>) -> Result<Range<Offset>, DecodeError> {
+pub(crate) fn read_range(reader: &mut Reader<'_>) -> Result<Range<Offset>, DecodeError> {
     Ok(Offset(reader.u64()?)..Offset(reader.u64()?))
 }

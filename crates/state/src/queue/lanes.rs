@@ -55,7 +55,7 @@ impl Lane {
     }
 
     /// Gives up the exact counts of the records below `cursor`.
-    fn doubt(&mut self, cursor: Offset) {
+    pub(super) fn doubt(&mut self, cursor: Offset) {
         let doubtful = self.records_max();
         *self = Self { next: self.next, counted_from: cursor, doubtful, records: 0, bytes: 0 };
     }

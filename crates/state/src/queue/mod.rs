@@ -52,6 +52,7 @@ mod history;
 mod index;
 mod lanes;
 mod position;
+mod restore;
 mod settle;
 mod table;
 

@@ -57,7 +57,7 @@ impl LeaseId {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tables {
     revision: u64,
-    tables: BTreeMap<QueueId, Table>,
+    pub(super) tables: BTreeMap<QueueId, Table>,
     has_histories: bool,
     has_lanes: bool,
 }

@@ -3,6 +3,7 @@
 #![expect(clippy::disallowed_methods, reason = "tests read and write their golden files")]
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "these are tests")]
 
+mod archives;
 mod assign;
 mod bytes;
 mod dice;
@@ -20,6 +21,7 @@ mod partition_scripts;
 mod plan;
 mod queues;
 mod removal_times;
+mod restores;
 mod security;
 mod transactions;
 mod write_modes;

@@ -9,6 +9,7 @@ pub(super) mod overview;
 pub(super) mod produce;
 pub(super) mod queues;
 pub(super) mod records;
+pub(super) mod remote;
 pub(super) mod schemas;
 pub(super) mod seek;
 pub(super) mod topic_changes;

@@ -8,7 +8,7 @@ use tidelog_client::admin::{BrokerDescription, ClusterDescription, Finalized};
 use tidelog_types::FeatureLevel;
 
 use crate::connection::connect;
-use crate::terminal::{Column, Failure, Globals, Page, confirm, ids};
+use crate::terminal::{Column, Failure, Globals, Page, confirm, ids, warn};
 
 /// Arguments of `cluster finalize-upgrade`.
 #[derive(Args, Debug)]
@@ -34,6 +34,7 @@ struct Upgrade {
     /// The brokers that must be upgraded before the feature level can go higher. The other brokers
     /// already support a higher level.
     behind: Vec<u32>,
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -52,6 +53,7 @@ pub(super) async fn run(
     let plan = admin.check_finalize(args.level.map(FeatureLevel)).await?;
     let behind = behind(&admin.cluster().await?, plan.level);
     let upgrade = Upgrade::new(args.dry_run, plan, behind);
+    upgrade.warnings.iter().for_each(|warning| warn(globals.color(), warning));
     if !args.dry_run && upgrade.is_change() {
         confirm(globals, &upgrade.consequence())?;
         // Request the level that the user confirmed, even if a higher one is possible by now.
@@ -86,6 +88,7 @@ impl Upgrade {
             previous_level: plan.previous.0,
             level: plan.level.0,
             features: features.collect(),
+            warnings: plan.warnings,
             behind,
         }
     }
@@ -148,7 +151,14 @@ mod tests {
             allows: "something".to_owned(),
         };
         let features = (previous_level + 1..=level).map(feature).collect();
-        Upgrade { dry_run: true, previous_level, level, features, behind: Vec::new() }
+        Upgrade {
+            warnings: Vec::new(),
+            dry_run: true,
+            previous_level,
+            level,
+            features,
+            behind: Vec::new(),
+        }
     }
 
     #[test]

@@ -186,8 +186,13 @@ impl From<Health> for HealthView {
             under_replicated_count: health.under_replicated_count,
             leaderless: names(&health.leaderless),
             under_replicated: names(&health.under_replicated),
-            warnings: [health.queue_warnings, health.mirror_warnings, health.placement_warnings]
-                .concat(),
+            warnings: [
+                health.queue_warnings,
+                health.mirror_warnings,
+                health.remote_warnings,
+                health.placement_warnings,
+            ]
+            .concat(),
         }
     }
 }

@@ -23,6 +23,7 @@ pub(crate) use brokers::fetch as brokers;
 pub(crate) use health::fetch as health;
 pub(crate) use info::fetch as info;
 
+use crate::commands::remote::restore;
 use crate::terminal::{Failure, Globals, block_on};
 
 /// Inspect the cluster and manage its brokers.
@@ -50,6 +51,8 @@ pub(crate) enum ClusterCommand {
     Rebalance(rebalance::RebalanceArgs),
     /// Drain and remove the brokers above ID N, wait for those up to N, and rebalance
     Resize(resize::ResizeArgs),
+    /// Restore a lost cluster from its object store into this new, empty one
+    Restore(restore::ClusterArgs),
     /// Enable new features after upgrading all brokers, by raising the cluster's feature level
     /// (like Kafka's metadata.version); this cannot be undone
     FinalizeUpgrade(finalize_upgrade::FinalizeUpgradeArgs),
@@ -71,6 +74,7 @@ pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode
         ClusterCommand::Rebalance(args) => block_on(rebalance::run(globals, &args)),
         ClusterCommand::Resize(args) => block_on(resize::run(globals, &args)),
         ClusterCommand::FinalizeUpgrade(args) => block_on(finalize_upgrade::run(globals, &args)),
+        ClusterCommand::Restore(args) => block_on(restore::cluster(globals, args)),
         ClusterCommand::LogLevel(args) => block_on(log_level::run(globals, &args)),
     }
 }

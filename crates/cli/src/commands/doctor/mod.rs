@@ -15,6 +15,7 @@ mod file_system;
 mod finding;
 mod listeners;
 mod peers;
+mod remote;
 mod resources;
 
 use std::path::PathBuf;
@@ -89,6 +90,7 @@ async fn inspect(config: &Settings) -> Vec<Finding> {
     findings.extend(exposure::inspect(config));
     findings.extend(addresses::inspect(config).await);
     findings.push(peers::inspect(config).await);
+    findings.extend(remote::inspect(config).await);
     findings.extend(resources::inspect(config));
     findings.extend(clock::inspect());
     findings

@@ -67,6 +67,9 @@ pub(crate) struct MoveArgs {
     /// Wait up to this long for the moves to complete
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
+    /// For tiered topics: first upload and evict what the leader can, so that the move copies little
+    #[arg(long)]
+    pub(crate) evict: bool,
 }
 
 /// Arguments of `partition raft`.

@@ -49,6 +49,9 @@ pub(super) async fn run(globals: &Globals, args: &MoveArgs) -> Result<ExitCode, 
     // Validate first, so that the user is not asked to confirm an invalid move.
     admin.check_moves(args.moves.clone()).await?;
     confirm_fewer(globals, args, &describe_moving(&client, args).await?)?;
+    for one in args.moves.iter().filter(|_| args.evict) {
+        client.remote().evict(&one.partition).await?;
+    }
     admin.move_partitions(args.moves.clone()).await?;
     let deadline = args.wait.map(|wait| Instant::now() + wait);
     let mut views = describe_moving(&client, args).await?;

@@ -8,6 +8,7 @@ use tidelog_types::TopicName;
 
 use super::config_value::normalize;
 use crate::commands::backup::{CopyArgs, ExportArgs, ImportArgs};
+use crate::commands::remote::restore;
 use crate::terminal::parse_duration;
 
 /// Create, list, describe, configure and delete topics.
@@ -29,6 +30,8 @@ pub(crate) enum TopicCommand {
     Copy(CopyArgs),
     /// Make a topic read-only, or writable again
     Mode(ModeArgs),
+    /// Restore a deleted tiered topic from the object store
+    Restore(restore::TopicArgs),
     /// Change the number of replicas of every partition of a topic
     SetReplicationFactor(SetReplicationFactorArgs),
     /// Delete the oldest records of a topic

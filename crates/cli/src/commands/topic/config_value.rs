@@ -52,7 +52,9 @@ fn why_ignored(key: &str) -> &'static str {
         Some("compression") => "brokers store batches as the producer compressed them",
         Some("flush") => "the topic's `durability` config decides when records are synced",
         Some("leader" | "follower") => "the broker's `replicas.move_rate_max` limits replica moves",
-        Some("local" | "remote") => "there is no tiered storage",
+        Some("remote") => {
+            "the topic's `remote.upload.interval.ms` decides when records are uploaded"
+        }
         Some("unclean") => "only a replica that has all acknowledged records can become the leader",
         _ => "it is stored only for compatibility with Kafka",
     }

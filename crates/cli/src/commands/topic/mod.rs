@@ -27,6 +27,7 @@ pub(crate) use planned_move::{MOVES, Move};
 pub(crate) use view::{PartitionView, TopicView};
 
 use crate::commands::backup;
+use crate::commands::remote::restore;
 use crate::terminal::{Failure, Globals, block_on};
 
 /// Runs a `topic` subcommand.
@@ -42,6 +43,7 @@ pub(crate) fn run(globals: &Globals, command: TopicCommand) -> Result<ExitCode, 
         }
         TopicCommand::Copy(args) => block_on(backup::copy(globals, &args)),
         TopicCommand::Mode(args) => block_on(mode::run(globals, &args)),
+        TopicCommand::Restore(args) => block_on(restore::topic(globals, args)),
         TopicCommand::Trim(args) => block_on(trim::run(globals, &args)),
         TopicCommand::Config(args) => block_on(config::run(globals, &args)),
         TopicCommand::Defaults(args) => block_on(defaults::run(globals, &args)),

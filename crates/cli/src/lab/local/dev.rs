@@ -47,6 +47,9 @@ pub(crate) struct DevCommand {
     /// the cluster's directory. The HTTP listeners stay in plaintext
     #[arg(long)]
     secure: bool,
+    /// Use this directory as the object store for tiered topics and restores
+    #[arg(long, value_name = "DIR")]
+    remote: Option<PathBuf>,
 }
 
 impl DevCommand {
@@ -57,6 +60,9 @@ impl DevCommand {
         }
         runtime::block_on(async move {
             let (work_dir, mut cluster, front_ends) = create(&self.args).map_err(failed)?;
+            if let Some(dir) = &self.remote {
+                use_remote(&cluster, dir).map_err(failed)?;
+            }
             let certificates = work_dir.path().join("security");
             let access = self.secure.then(|| secure(&cluster, &certificates)).transpose()?;
             serve(&mut cluster, work_dir.path(), &front_ends, access.as_ref()).await.map_err(failed)
@@ -70,7 +76,21 @@ impl DevCommand {
 /// # Errors
 /// Fails if the cluster cannot be started or stopped, or if all brokers exit.
 pub fn dev(args: DevArgs) -> Result<ExitCode, Failure> {
-    DevCommand { args, secure: false }.run()
+    DevCommand { args, secure: false, remote: None }.run()
+}
+
+/// Appends the `remote` section to the configuration files that the cluster has just written.
+fn use_remote(cluster: &LocalCluster, dir: &Path) -> Result<(), Error> {
+    let dir = std::fs::create_dir_all(dir)
+        .and_then(|()| dir.canonicalize())
+        .map_err(Error::at("create", dir))?;
+    let section =
+        format!("\n[remote]\nurl = {}\n", toml::Value::from(format!("file://{}", dir.display())));
+    cluster.brokers().iter().map(Broker::config).try_for_each(|path| {
+        std::fs::read_to_string(path)
+            .and_then(|text| std::fs::write(path, text + &section))
+            .map_err(Error::at("update", path))
+    })
 }
 
 fn failed(err: Error) -> Failure {

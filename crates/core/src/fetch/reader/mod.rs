@@ -6,6 +6,7 @@
 //! replaces aborted batches and markers with batches that have no records.
 
 mod rack;
+mod waiting;
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use tidelog_types::transaction::{AbortedSet, Isolation};
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId, Term};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::Instant;
 
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
@@ -74,6 +75,8 @@ pub struct Reader {
     is_short_lived: bool,
     /// If the last read was throttled, the time at which reading is allowed again.
     held_until: Option<Instant>,
+    /// Whether the last read found its records still on their way from the object store.
+    awaits_download: bool,
     access: AccessWatch,
     _permit: Option<GaugeGuard>,
 }
@@ -211,6 +214,7 @@ impl Reader {
             until: None,
             is_short_lived: false,
             held_until: None,
+            awaits_download: false,
             access: session.watch_access(),
             _permit: None,
         }
@@ -333,7 +337,9 @@ impl Reader {
             return Err(self.for_consumer(error));
         }
         self.held_until = self.log.throttled_until(self.next).max(self.over_quota_until());
-        if bytes_wanted == 0 || self.next >= self.readable() || self.held_until.is_some() {
+        let may_read = bytes_wanted > 0 && self.next < self.readable() && self.held_until.is_none();
+        self.awaits_download = may_read && self.log.partition.download(self.next).is_some();
+        if !may_read || self.awaits_download {
             return Ok(None);
         }
         let (mut fetched, next) = self.read_batches(bytes_wanted).await?;
@@ -349,56 +355,6 @@ impl Reader {
         let records = self.log.partition.write_state().gaps.records_in(offset..next);
         self.advance(next, fetched.batches.len(), records, bytes);
         Ok(Some(fetched))
-    }
-
-    /// Waits until another [`Reader::read`] may have a different result, at most until `deadline`.
-    /// Cancel safe, so a front end can wait on many readers.
-    ///
-    /// # Errors
-    /// If the replica was removed from this broker.
-    pub async fn changed(&mut self, deadline: Instant) -> Result<(), Error> {
-        let deadline = self.held_until.map_or(deadline, |until| until.min(deadline));
-        let recheck = self.recheck_due();
-        let Self { session, leadership, access, changes, .. } = self;
-        let changed = any_change(session, leadership, access, changes, recheck);
-        let changed = timeout_at(deadline, changed).await.unwrap_or(Ok(()));
-        changed.map_err(|_| self.cluster.not_leader(self.replica.group))
-    }
-
-    /// Completes once the partition or the caller's access has changed since the last read. Unlike
-    /// the reader, the future does not keep the replica's files open.
-    pub fn next_change(&self) -> impl Future<Output = ()> + Send + use<> {
-        let session = self.session.clone();
-        let mut leadership = self.leadership.clone();
-        let mut access = self.access.clone();
-        let mut changes = self.changes.clone();
-        let recheck = self.recheck_due();
-        async move {
-            _ = any_change(&session, &mut leadership, &mut access, &mut changes, recheck).await
-        }
-    }
-
-    /// Waits until there are records or `deadline` passes. If disk reads are being throttled, also
-    /// waits until the next read is allowed.
-    pub(super) async fn wait_for_records(&mut self, deadline: Instant) {
-        self.refresh();
-        // A timeout is not an error: the read is just empty.
-        while !self.is_behind() {
-            let recheck = self.recheck_due();
-            let keeps_waiting = tokio::select! {
-                biased;
-                changed = timeout_at(deadline, self.changes.changed()) => matches!(changed, Ok(Ok(()))),
-                () = recheck => self.is_served(),
-            };
-            if !keeps_waiting {
-                break;
-            }
-            self.refresh();
-        }
-        if let Some(until) = self.log.throttled_until(self.next) {
-            sleep_until(until).await;
-        }
-        self.refresh();
     }
 
     fn over_quota_until(&self) -> Option<Instant> {
@@ -464,23 +420,5 @@ async fn check_history(partition: &Partition, next: Offset, epoch: i32) -> Resul
             Err(Error::new(ErrorCode::OffsetOutOfRange, message))
         }
         _ => Ok(()),
-    }
-}
-
-/// Waits for anything that can change the result of a read. Fails if the replica was removed.
-async fn any_change(
-    session: &Session,
-    leadership: &mut watch::Receiver<Leadership>,
-    access: &mut AccessWatch,
-    watermarks: &mut watch::Receiver<Watermarks>,
-    recheck: impl Future<Output = ()>,
-) -> Result<(), watch::error::RecvError> {
-    tokio::select! {
-        biased;
-        changed = leadership.changed() => changed,
-        () = session.stopped() => Ok(()),
-        () = access.changed(session) => Ok(()),
-        changed = watermarks.changed() => changed,
-        () = recheck => Ok(()),
     }
 }

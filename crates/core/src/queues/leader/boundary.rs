@@ -77,7 +77,8 @@ impl Context {
             .write_state()
             .gaps
             .records_in(progress.log_start..progress.high_watermark);
-        let bytes_per_offset = self.partition.log_bytes() / offsets.max(1);
+        let bytes_per_offset =
+            self.partition.log_bytes().max(self.partition.archive().extent.bytes) / offsets.max(1);
         let distance_max = SEARCH_BYTES_MAX / bytes_per_offset.max(1);
         let earliest = Offset(offset.0.saturating_sub(distance_max)).max(progress.log_start);
         let time_of = |offset| append_time_at(&self.partition, offset);

@@ -14,7 +14,7 @@ use tidelog_state::queue::{
     Backlog, ENTRIES_PER_PARTITION_MAX, ENTRIES_PER_QUEUE_MAX, Table, TableChange,
 };
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{FeatureLevel, LogPosition};
+use tidelog_types::{ErrorCode, FeatureLevel, LogPosition};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -31,6 +31,8 @@ const CHANGES_PER_ROUND_MAX: usize = 4_096;
 
 /// A queue may always have this many entries, so that others cannot starve it.
 const ENTRIES_PER_QUEUE_MIN: usize = 100;
+/// How long a queue whose start could not be read waits for the next attempt.
+const REOPEN_DELAY: std::time::Duration = std::time::Duration::from_secs(5);
 
 struct Dispatcher {
     cx: Context,
@@ -49,6 +51,8 @@ struct Dispatcher {
     /// The responses that wait for the end of the round.
     responses: Vec<Response>,
     dead_letters: JoinSet<Written>,
+    /// The new queues whose start could not be read from the log, and when to try again.
+    unopened: BTreeMap<QueueId, (Error, Instant)>,
 }
 
 pub(super) async fn run(cx: Context, mut jobs: mpsc::Receiver<Job>) {
@@ -82,6 +86,7 @@ async fn serve(cx: Context, jobs: &mut mpsc::Receiver<Job>) -> Result<(), Error>
         unknown,
         removed,
         followed: None,
+        unopened: BTreeMap::new(),
         may_have_histories: false,
         has_histories,
         responses,
@@ -147,7 +152,11 @@ impl Dispatcher {
             }
         }
         self.after_commit().await;
-        if self.queues.is_empty() && self.unknown.is_empty() { Err(deleted()) } else { Ok(()) }
+        if self.queues.is_empty() && self.unknown.is_empty() && self.unopened.is_empty() {
+            Err(deleted())
+        } else {
+            Ok(())
+        }
     }
 
     async fn handle(&mut self, job: Job) -> Result<(), Error> {
@@ -158,7 +167,11 @@ impl Dispatcher {
             Some(queue) => {
                 queue.handle(&self.cx, job.operation, job.reply, &mut self.responses).await
             }
-            None => drop(job.reply.send(Err(deleted()))),
+            None => {
+                let error =
+                    self.unopened.get(&job.queue).map_or_else(deleted, |(error, _)| error.clone());
+                drop(job.reply.send(Err(error)));
+            }
         }
         Ok(())
     }
@@ -167,16 +180,31 @@ impl Dispatcher {
     async fn follow_metadata(&mut self) -> Result<(), Error> {
         let machine = self.cx.cluster.machine();
         let definitions = machine.queues();
-        if std::mem::replace(&mut self.followed, machine.applied()) == machine.applied() {
+        let failed = self.unopened.len();
+        self.unopened.retain(|_, (_, retry_at)| *retry_at > Instant::now());
+        if std::mem::replace(&mut self.followed, machine.applied()) == machine.applied()
+            && failed == self.unopened.len()
+        {
             return Ok(());
         }
         self.may_have_histories = machine.feature_level() >= FeatureLevel::PROTECTION;
         for queue in definitions.on_topic(self.cx.partition.group().topic) {
-            if !self.queues.contains_key(&queue.id) {
-                let backlog = self.open(Arc::clone(queue)).await?;
-                self.queues.insert(queue.id, ActiveQueue::new(backlog));
+            if !self.queues.contains_key(&queue.id) && !self.unopened.contains_key(&queue.id) {
+                match self.open(Arc::clone(queue)).await {
+                    Ok(backlog) => _ = self.queues.insert(queue.id, ActiveQueue::new(backlog)),
+                    // An outage of the object store must not stop the partition's other queues.
+                    Err(error)
+                        if matches!(
+                            error.error_code(),
+                            Ok(ErrorCode::StorageError | ErrorCode::CorruptMessage)
+                        ) =>
+                    {
+                        self.unopened.insert(queue.id, (error, Instant::now() + REOPEN_DELAY));
+                    }
+                    Err(error) => return Err(error),
+                }
             }
-            let active = self.queues.get_mut(&queue.id).expect("the queue was just added");
+            let Some(active) = self.queues.get_mut(&queue.id) else { continue };
             active.set_queue(Arc::clone(queue));
             active.backlog.set_retains(machine.protects(queue));
             let is_standby = machine.mirrors().copying(queue.topic).is_some();
@@ -185,7 +213,8 @@ impl Dispatcher {
             }
         }
         // A queue's id is the index of its creation, so a queue above this index may still exist.
-        let applied = machine.applied().unwrap_or_default().index.0;
+        let applied =
+            machine.applied().unwrap_or_default().index.0 + machine.tiering().queue_id_base();
         let ids = self.queues.keys().chain(self.unknown.keys()).copied();
         let gone: Vec<_> =
             ids.filter(|id| id.0 <= applied && definitions.get(*id).is_none()).collect();

@@ -24,7 +24,9 @@ const LANE_RESERVE_DIVISOR: usize = 10;
 impl ActiveQueue {
     /// Moves the cursor to the end of the log, and admits as many records as the workers want.
     pub(super) async fn read_lanes(&mut self, cx: &Context, now: Timestamp) -> Result<(), Error> {
-        let is_sorted = self.sort_new_records(cx, now).await?;
+        let sorted = self.sort_new_records(cx, now).await;
+        let is_sorted =
+            sorted.inspect_err(|_| _ = self.sorting_since.get_or_insert_with(Instant::now))?;
         let wanted_end = self.waiters.iter().map(Waiter::end).max().unwrap_or_default();
         if is_sorted && self.records.seen_end(cx) >= wanted_end {
             self.sorting_since = None;

@@ -94,8 +94,10 @@ impl ActiveQueue {
         self.resume_at = None;
         let served = async {
             self.resolve_doubts(cx, now).await?;
-            self.read_ahead(cx, now).await?;
+            // A record that cannot be read must not hold back those before it.
+            let read = self.read_ahead(cx, now).await;
             self.serve_waiters(cx, now, responses).await?;
+            read?;
             self.limit_length(cx, now).await?;
             if self.has_idle_lane() {
                 self.resume_at = Some(Instant::now());

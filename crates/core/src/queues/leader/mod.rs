@@ -115,7 +115,8 @@ async fn find(core: &Core, cluster: &Cluster, id: QueueId) -> Result<Arc<Queue>,
     if let Some(queue) = known() {
         return Ok(queue);
     }
-    match timeout(CATCH_UP_TIMEOUT, cluster.applied(LogIndex(id.0))).await {
+    let created_at = LogIndex(id.0.saturating_sub(cluster.machine().tiering().queue_id_base()));
+    match timeout(CATCH_UP_TIMEOUT, cluster.applied(created_at)).await {
         Ok(true) => known().ok_or_else(deleted),
         _ => Err(core.unavailable("behind the controller")),
     }

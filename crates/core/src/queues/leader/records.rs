@@ -36,6 +36,8 @@ pub(super) struct Records {
     used_at: Instant,
     /// The end of the readable log when a read last found nothing.
     exhausted_at: Option<Offset>,
+    /// Whether a read waits for the object store. Only the operations that cannot resume halfway do.
+    pub(super) waits_for_store: bool,
 }
 
 /// The records of consecutive batches.
@@ -67,6 +69,7 @@ impl Records {
             chunks: VecDeque::new(),
             used_at: Instant::now(),
             exhausted_at: None,
+            waits_for_store: false,
         }
     }
 
@@ -147,6 +150,11 @@ impl Records {
         self.exhausted_at = Some(view.readable);
         if start >= reader.end(&view) {
             return Ok(None);
+        }
+        if !self.waits_for_store && cx.partition.download(start).is_some() {
+            // The dispatcher must keep settling leases meanwhile.
+            let message = format!("offset {start} is being downloaded from the object store");
+            return Err(Error::new(ErrorCode::OffsetNotAvailable, message));
         }
         let Batches { mut batches, aborted } = reader.read(&cx.core, start, CHUNK_BYTES).await?;
         let Some(end) = batches.last().map(SharedBatch::next_offset) else { return Ok(None) };

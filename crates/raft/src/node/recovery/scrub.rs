@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{error, info, warn};
 
+use crate::node::Kind;
 use crate::node::{Node, Shared};
 use crate::sources::with_sources;
 use crate::store::suspect::Suspect;
@@ -427,6 +428,11 @@ impl Shared {
             Err(why) => {
                 warn!(%group, %segment, why, "cannot repair the corruption yet");
                 report.left.push(why);
+                if let Some(Kind::Partition(partition)) =
+                    self.groups().get(&group).map(|hosted| &hosted.kind)
+                {
+                    partition.note_damage(segment);
+                }
                 let pause = before.map_or(BACKOFF_MIN, |left| (left.pause * 2).min(BACKOFF_MAX));
                 let left = Retry { at: Instant::now() + pause, pause };
                 self.scrubber.left.locked().insert((group, segment), left);

@@ -252,4 +252,30 @@ impl MirrorTables {
         entry.revision = entry.revision.saturating_add(1).max(now.0.try_into().unwrap_or(0));
         entry
     }
+
+    /// Pauses all mirrors, so that a restored cluster contacts no source by itself.
+    pub(in crate::metadata) fn pause_all(&mut self) {
+        self.mirrors.values_mut().for_each(|mirror| mirror.is_paused = true);
+    }
+
+    /// Makes a restored topic skip `gap` offsets, as after a failover, unless it remains a mirror.
+    pub(in crate::metadata) fn set_restored(
+        &mut self,
+        topic: TopicId,
+        partitions: u32,
+        gap: u64,
+        now: Timestamp,
+    ) {
+        let mode = self.mode(topic).map(|known| known.mode).unwrap_or_default();
+        let entry = self.set(topic, mode, now);
+        entry.revision = entry.revision.max(crate::partition::RESTORE_REVISION + 1);
+        entry.gap = 0;
+        if mode != WriteMode::Mirror {
+            entry.gap = gap;
+            // The partitions no longer know where they left the source, so it must not rejoin them.
+            entry.mirror.clear();
+            entry.source_id = 0;
+        }
+        entry.gap_partitions = partitions;
+    }
 }

@@ -87,7 +87,7 @@ impl Machine {
             QueueChange::Create(queue, topic) => {
                 self.create_queue(queue, topic.as_ref(), now, changes)?;
             }
-            QueueChange::Delete(id) => self.delete_queue(*id, changes)?,
+            QueueChange::Delete(id) => self.delete_queue(*id, now, changes)?,
             QueueChange::Configure(id, settings) => {
                 self.queues_mut().configure(*id, settings)?;
             }
@@ -140,7 +140,10 @@ impl Machine {
         // A queue that is restored from a backup owns its topic again.
         let is_restored = queue.owns_topic && self.feature_level >= FeatureLevel::PROTECTION;
         let queue = Queue {
-            id: QueueId(self.applied.expect("a command is being applied").index.0),
+            id: QueueId(
+                self.applied.expect("a command is being applied").index.0
+                    + self.tiering.queue_id_base(),
+            ),
             owns_topic: new_topic.is_some() || is_restored,
             initial_partitions: self.changeable_topic(queue.topic)?.partitions.len() as u32,
             created: now,
@@ -150,11 +153,16 @@ impl Machine {
         Ok(())
     }
 
-    fn delete_queue(&mut self, id: QueueId, changes: &mut Vec<Change>) -> Result<(), Rejection> {
+    pub(in crate::metadata) fn delete_queue(
+        &mut self,
+        id: QueueId,
+        now: Timestamp,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Rejection> {
         let Some(queue) = self.queues.get(id).cloned() else { return Ok(()) };
         self.note_use(&queue);
         if queue.owns_topic && self.queues.on_topic(queue.topic).count() == 1 {
-            self.delete_topic(queue.topic, changes)?;
+            self.delete_topic(queue.topic, now, changes)?;
         }
         self.queues_mut().remove(id);
         Ok(())

@@ -216,4 +216,10 @@ impl SchemaTables {
     fn bytes(&self) -> usize {
         self.uses.len() * ENTRY_BYTES + self.schemas.values().map(|it| it.bytes()).sum::<usize>()
     }
+
+    /// Leaves the next `count` ids unused.
+    pub(super) fn skip_ids(&mut self, count: u32) {
+        self.last_id = self.last_id.saturating_add(count).min(SCHEMA_NUMBER_MAX);
+        self.revision += 1;
+    }
 }

@@ -131,4 +131,14 @@ impl SecurityTables {
     pub(super) fn is_empty(&self) -> bool {
         self.users.is_empty() && self.acls.is_empty() && self.quotas.is_empty()
     }
+
+    /// Adds the entries of `newer`, which replace those with the same name or id.
+    pub(super) fn overlay(&mut self, newer: &Self) {
+        Arc::make_mut(&mut self.users).extend(BTreeMap::clone(&newer.users));
+        Arc::make_mut(&mut self.tokens).extend(BTreeMap::clone(&newer.tokens));
+        newer.acls.iter().for_each(|acl| Arc::make_mut(&mut self.acls).insert(acl.clone()));
+        for (key, user, value) in newer.quotas() {
+            Arc::make_mut(&mut self.quotas).entry(key).or_default().insert(user.to_owned(), value);
+        }
+    }
 }

@@ -97,7 +97,7 @@ pub(super) fn rows() -> Vec<Row> {
         row("GET /events", "event=TOPIC/0@0", &read, ok),
         row("GET /operations", "", &[], ok),
         row("GET /operations/transactions", "", &[], ok),
-        row("GET /operations/mirrors", "", &cluster, ok),
+        row("GET /operations/mirrors", "", &cluster, ok), row("GET /operations/remote", "", &cluster, ok),
 row("GET /operations/users", "", &cluster, ok),
         row("GET /operations/acls", "", &cluster, ok),
         row("GET /operations/audit", "", &[(Read, Topic, AUDIT_TOPIC)], Plain),

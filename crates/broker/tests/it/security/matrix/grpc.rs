@@ -12,6 +12,7 @@ use tidelog_proto::v1::metadata_service_client::MetadataServiceClient as Metadat
 use tidelog_proto::v1::mirror_service_client::MirrorServiceClient as Mirrors;
 use tidelog_proto::v1::queue_backup_service_client::QueueBackupServiceClient as Backups;
 use tidelog_proto::v1::queue_service_client::QueueServiceClient as Queues;
+use tidelog_proto::v1::remote_service_client::RemoteServiceClient as Remote;
 use tidelog_proto::v1::schema_service_client::SchemaServiceClient as Schemas;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient as Security;
 use tidelog_proto::v1::topic_admin_service_client::TopicAdminServiceClient as Topics;
@@ -156,6 +157,11 @@ pub(super) fn rows() -> Vec<Row> {
         "PromoteMirror" Mirrors.promote_mirror(with!(PromoteMirrorRequest { name: ABSENT })), alter;
         "RejoinMirror" Mirrors.rejoin_mirror(with!(RejoinMirrorRequest { name: ABSENT })), alter;
         "DescribeMirrors" Mirrors.describe_mirrors(DescribeMirrorsRequest::default()), describe;
+        "DescribeRemote" Remote.describe_remote(DescribeRemoteRequest::default()), describe;
+        "CheckRemote" Remote.check_remote(CheckRemoteRequest::default()), alter;
+        "FlushRemote" Remote.flush_remote(FlushRemoteRequest::default()), alter;
+        "RestoreCluster" Remote.restore_cluster(RestoreClusterRequest::default()), alter;
+        "RestoreTopic" Remote.restore_topic(RestoreTopicRequest::default()), alter;
         "ExportToMirror" Mirrors.export_to_mirror(ExportToMirrorRequest::default()), describe;
         "SetTopicMode" Mirrors.set_topic_mode(with!(SetTopicModeRequest { topics: [ABSENT.into()] })), absent_topic(Alter);
 

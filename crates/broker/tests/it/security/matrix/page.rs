@@ -23,6 +23,7 @@ This page lists the [ACLs](access-control.md#acls) that each call needs when `se
 - A failed `Append` tells its writer the versions of the keys in its conditions, even without `Read`.
 - A read with a token and a consumer group also needs `Describe` on that group and on the token's topics. `TraceEvent` searches only the topics that the caller may read.
 - An exchange is the topic `exchange.NAME`. A binding or a move task reads its source and writes to its destination.
+- `RestoreTopic` also needs `Read` on the deleted topic and `Create` on the new one. `DescribeRemote` leaves out the topics that the caller may not describe.
 - `ExportToMirror` returns users only over TLS, and to a caller with `Alter` on the cluster. `DescribeMirrors` leaves out the topics that the caller may not describe.
 - `ImportQueue` also needs what declaring the queue, its exchanges and its bindings needs. `ExportQueue` leaves out the exchanges that the caller may not describe.
 - A share group also needs `Read` on each topic that it consumes, or whose offsets it changes.

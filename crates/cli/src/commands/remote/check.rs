@@ -1,0 +1,106 @@
+//! `tidelog remote check`.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use serde::Serialize;
+use tidelog_client::remote::{CheckOptions, Checked, Remote};
+use tidelog_types::{Offset, TopicPartition};
+
+use super::{Selection, partitions, size};
+use crate::terminal::progress::bar;
+use crate::terminal::{Exit, Failure, Globals, Page, plural};
+
+/// Arguments of `remote check`.
+#[derive(Args, Debug)]
+pub(crate) struct CheckArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// Download every object and verify its checksums, instead of only its size
+    #[arg(long)]
+    read: bool,
+    /// Rebuild damaged manifests, and upload damaged objects again where the leader has their records
+    #[arg(long)]
+    repair: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    objects: u64,
+    bytes: u64,
+    unreferenced: u64,
+    problems: Vec<String>,
+    repaired: Vec<String>,
+    orphaned: Vec<String>,
+}
+
+pub(super) async fn run(
+    globals: &Globals,
+    remote: &Remote,
+    args: &CheckArgs,
+) -> Result<ExitCode, Failure> {
+    let topics = remote.status(&args.selection.topics).await?.topics;
+    let mut options = CheckOptions::default();
+    options.read = args.read;
+    options.repair = args.repair;
+    let progress =
+        bar("checking", partitions(&topics).map(|(_, partition)| partition.objects).sum());
+    let mut report = Report::default();
+    for (name, _) in partitions(&topics) {
+        let mut next = Some(Offset::ZERO);
+        while let Some(from) = next {
+            let checked = remote
+                .check(&name, from, options)
+                .await
+                .map_err(|err| Failure::from(err).at(|text| format!("{name}: {text}")))?;
+            next = checked.next;
+            progress.inc(checked.objects);
+            report.add(&name, checked);
+        }
+    }
+    progress.finish_and_clear();
+    globals.output().item("remote.check", &report, |_| report.page(args.repair))?;
+    Ok(if report.problems.is_empty() { ExitCode::SUCCESS } else { Exit::Unhealthy.into() })
+}
+
+impl Report {
+    fn add(&mut self, partition: &TopicPartition, checked: Checked) {
+        let named = |line| format!("{partition}, {line}");
+        self.objects += checked.objects;
+        self.bytes += checked.bytes;
+        self.unreferenced += checked.unreferenced;
+        self.problems.extend(checked.problems.into_iter().map(named));
+        self.repaired.extend(checked.repaired.into_iter().map(named));
+        self.orphaned.extend(checked.orphaned);
+    }
+
+    fn page(&self, was_repair: bool) -> Page {
+        let repaired = self.repaired.iter().map(|line| format!("repaired: {line}"));
+        let orphaned = self.orphaned.iter().map(|name| {
+            format!("object {name} has records that its partition has lost, and is kept")
+        });
+        let page = repaired
+            .chain(orphaned)
+            .chain(self.problems.iter().cloned())
+            .fold(Page::new(), Page::sentence);
+        let checked =
+            format!("checked {} with {}", plural(self.objects, "object"), size(self.bytes));
+        let advice = if was_repair {
+            "bring the objects back, or trim the partitions past them"
+        } else {
+            "run the command again with --repair"
+        };
+        match self.problems.len() as u64 {
+            0 => page.verdict(
+                true,
+                format!(
+                    "{checked}: no damage; {} for garbage collection",
+                    plural(self.unreferenced, "object")
+                ),
+            ),
+            count => {
+                page.verdict(false, format!("{checked}: {}; {advice}", plural(count, "problem")))
+            }
+        }
+    }
+}

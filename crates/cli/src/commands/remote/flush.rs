@@ -1,0 +1,39 @@
+//! `tidelog remote flush`.
+
+use std::process::ExitCode;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde_json::json;
+use tidelog_client::remote::Remote;
+
+use super::{Selection, partitions};
+use crate::terminal::progress::bar;
+use crate::terminal::{Failure, Globals, Page, plural};
+
+const CONCURRENCY: usize = 8;
+
+pub(super) async fn run(
+    globals: &Globals,
+    remote: &Remote,
+    args: &Selection,
+) -> Result<ExitCode, Failure> {
+    let mut topics = remote.status(&args.topics).await?.topics;
+    topics.retain(|topic| topic.state == "on" || !args.topics.is_empty());
+    let progress = &bar("uploading", partitions(&topics).count() as u64);
+    let uploads = partitions(&topics).map(|(name, _)| async move {
+        let end = remote
+            .flush(&name)
+            .await
+            .map_err(|err| Failure::from(err).at(|text| format!("{name}: {text}")))?;
+        progress.inc(1);
+        Ok::<_, Failure>(
+            json!({"topic": name.topic.as_str(), "partition": name.partition.0, "end": end.0}),
+        )
+    });
+    let ends: Vec<_> = stream::iter(uploads).buffered(CONCURRENCY).try_collect().await?;
+    progress.finish_and_clear();
+    let sentence =
+        format!("uploaded {} up to the last stable offset", plural(ends.len() as u64, "partition"));
+    globals.output().items("remote.flush", &ends, |_| Page::new().sentence(sentence))?;
+    Ok(ExitCode::SUCCESS)
+}

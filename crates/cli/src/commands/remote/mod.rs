@@ -1,0 +1,59 @@
+//! `tidelog remote`, and the commands that restore from the object store.
+
+mod check;
+mod flush;
+pub(crate) mod restore;
+mod status;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use tidelog_client::remote::{RemotePartition, RemoteTopic};
+use tidelog_types::{TopicName, TopicPartition};
+
+use crate::connection::connect;
+use crate::terminal::{Failure, Globals};
+
+/// The subcommands of `remote`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RemoteCommand {
+    /// Show what is uploaded, what waits, and which deleted topics can be restored
+    Status(status::StatusArgs),
+    /// Compare the manifests with the object store; exits with 10 if an object is damaged
+    Check(check::CheckArgs),
+    /// Upload all records now, instead of after the upload interval
+    Flush(Selection),
+}
+
+/// The topics of a subcommand.
+#[derive(Args, Debug)]
+pub(crate) struct Selection {
+    /// The topics; the default is all tiered topics
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<TopicName>,
+}
+
+/// Runs a subcommand.
+pub(crate) async fn run(globals: &Globals, command: RemoteCommand) -> Result<ExitCode, Failure> {
+    let remote = &connect(globals).await?.remote();
+    match command {
+        RemoteCommand::Status(args) => status::run(globals, remote, &args).await,
+        RemoteCommand::Check(args) => check::run(globals, remote, &args).await,
+        RemoteCommand::Flush(args) => flush::run(globals, remote, &args).await,
+    }
+}
+
+fn partitions(topics: &[RemoteTopic]) -> impl Iterator<Item = (TopicPartition, &RemotePartition)> {
+    topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| {
+            (
+                TopicPartition { topic: topic.name.clone(), partition: partition.partition },
+                partition,
+            )
+        })
+    })
+}
+
+fn size(bytes: u64) -> String {
+    indicatif::BinaryBytes(bytes).to_string()
+}

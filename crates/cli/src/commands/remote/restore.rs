@@ -1,0 +1,174 @@
+//! `tidelog cluster restore` and `tidelog topic restore`.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+use tidelog_client::remote::{
+    ClusterBackup, ClusterRestore, Remote, RemoteTopic, TopicBackup, TopicRestore,
+};
+use tidelog_types::{ErrorCode, TopicName};
+
+use super::status::problems;
+use super::{partitions, size};
+use crate::connection::connect;
+use crate::terminal::{
+    Column, Failure, Globals, Page, Waiting, Zone, confirm, or_dash, parse_duration, plural,
+};
+
+/// Arguments of `cluster restore`.
+#[derive(Args, Debug)]
+pub(crate) struct ClusterArgs {
+    /// The lost cluster's object store, which must be the remote.url of this cluster's brokers
+    #[arg(long, value_name = "URL")]
+    from: Option<String>,
+    /// The id of the lost cluster, if the store has several
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    /// Own the lost cluster's objects, so that retention deletes them; leave it out for a rehearsal
+    #[arg(long)]
+    take_over: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// Arguments of `topic restore`.
+#[derive(Args, Debug)]
+pub(crate) struct TopicArgs {
+    /// The deleted topic
+    topic: TopicName,
+    /// Restore it under this name
+    #[arg(long = "as", value_name = "TOPIC")]
+    new_name: Option<TopicName>,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Args, Debug)]
+struct Options {
+    /// Offsets that each partition skips, so that those of lost records are not reused; the default is 1000000000
+    #[arg(long, value_name = "N")]
+    offset_gap: Option<u64>,
+    /// Show what would be restored without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Wait up to this long; the restore continues without the command
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1h")]
+    wait: Duration,
+}
+
+const TOPICS: &[Column] = &[
+    Column::text("TOPIC"),
+    Column::number("PARTITIONS"),
+    Column::number("SIZE"),
+    Column::text("LAST-RECORD"),
+];
+
+pub(crate) async fn cluster(globals: &Globals, args: ClusterArgs) -> Result<ExitCode, Failure> {
+    let remote = connect(globals).await?.remote();
+    let mut restore = ClusterRestore::default();
+    restore.url = args.from;
+    restore.cluster_id = args.cluster;
+    restore.take_over = args.take_over;
+    restore.offset_gap = args.options.offset_gap;
+    restore.dry_run = true;
+    let backup = remote.restore_cluster(&restore).await?;
+    let id = &backup.cluster_id;
+    let mut verdict = format!("cluster {id} can be restored");
+    if !args.options.dry_run {
+        let ownership =
+            if args.take_over { " and takes over its objects, which cannot be undone" } else { "" };
+        if !globals.yes {
+            eprintln!("{}", cluster_page(&backup, Zone::Utc).to_plain());
+        }
+        confirm(globals, &format!("this restores cluster {id}{ownership}"))?;
+        restore.cluster_id = Some(id.clone());
+        restore.dry_run = false;
+        remote.restore_cluster(&restore).await?;
+        wait(&remote, &[], args.options.wait).await?;
+        let advice = if args.take_over {
+            ""
+        } else {
+            "; unless this is a rehearsal, run the command again with --take-over"
+        };
+        verdict = format!("restored cluster {id}{advice}");
+    }
+    let item = json!({
+        "cluster_id": id, "dry_run": args.options.dry_run, "metadata_time_ms": backup.metadata_time.map(|time| time.0),
+        "summary": backup.summary, "notes": backup.notes, "topics": Vec::from_iter(backup.topics.iter().map(topic_json)),
+    });
+    globals.output().item("cluster.restore", &item, |zone| {
+        cluster_page(&backup, zone).verdict(true, verdict)
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(crate) async fn topic(globals: &Globals, args: TopicArgs) -> Result<ExitCode, Failure> {
+    let remote = connect(globals).await?.remote();
+    let mut restore = TopicRestore::default();
+    restore.new_name = args.new_name;
+    restore.offset_gap = args.options.offset_gap;
+    restore.dry_run = args.options.dry_run;
+    let backup = remote.restore_topic(&args.topic, &restore).await;
+    let backup = backup.map_err(|err| {
+        Failure::from(err)
+            .next_step_for(ErrorCode::TopicAlreadyExists, "choose another name with --as")
+    })?;
+    let mut verdict = format!("topic {} can be restored", backup.name);
+    if !restore.dry_run {
+        wait(&remote, std::slice::from_ref(&backup.name), args.options.wait).await?;
+        verdict =
+            format!("restored topic {}, without its queues and committed offsets", backup.name);
+    }
+    let item = json!({"dry_run": restore.dry_run, "topic": topic_json(&backup)});
+    globals.output().item("topic.restore", &item, |zone| {
+        Page::new().table(TOPICS, [row(&backup, zone)]).verdict(true, verdict)
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn wait(remote: &Remote, topics: &[TopicName], timeout: Duration) -> Result<(), Failure> {
+    let mut waiting = Waiting::new(timeout);
+    loop {
+        let status = remote.status(topics).await?;
+        if !status.is_restoring && !status.topics.iter().any(RemoteTopic::is_restoring) {
+            return Ok(());
+        }
+        let done =
+            partitions(&status.topics).filter(|(_, partition)| !partition.is_restoring).count();
+        let total = plural(partitions(&status.topics).count() as u64, "partition");
+        let problem =
+            problems(&status).next().map(|problem| format!("; {problem}")).unwrap_or_default();
+        let paused = waiting.pause(format!("restored {done} of {total}{problem}")).await;
+        paused.map_err(|failure| {
+            failure.next_step("the restore continues: follow it with `tidelog remote status`")
+        })?;
+    }
+}
+
+fn cluster_page(backup: &ClusterBackup, zone: Zone) -> Page {
+    let Some(time) = backup.metadata_time else { return Page::new() };
+    let page = Page::new()
+        .properties([("metadata of", zone.show(time)), ("contents", backup.summary.clone())]);
+    backup.notes.iter().fold(
+        page.table(TOPICS, backup.topics.iter().map(|topic| row(topic, zone))),
+        Page::sentence,
+    )
+}
+
+fn row(topic: &TopicBackup, zone: Zone) -> Vec<String> {
+    let last = if topic.is_tiered {
+        or_dash(topic.last_append.map(|time| zone.show(time)))
+    } else {
+        "not tiered: comes back empty".to_owned()
+    };
+    vec![topic.name.to_string(), topic.partitions.to_string(), size(topic.bytes), last]
+}
+
+fn topic_json(topic: &TopicBackup) -> Value {
+    json!({
+        "name": topic.name.as_str(), "partitions": topic.partitions, "tiered": topic.is_tiered,
+        "bytes": topic.bytes, "last_append_ms": topic.last_append.map(|time| time.0),
+    })
+}

@@ -1,0 +1,78 @@
+//! The keys in `remote`: the object store of tiered topics.
+
+use std::path::PathBuf;
+
+use serde::Serialize;
+use tidelog_remote::CloudConfig;
+
+use super::{ByteSize, Span, read_text};
+
+/// The object store, and how a broker uses it. `docs/config.md` describes each key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct RemoteConfig {
+    /// The bucket and the prefix, or the directory.
+    pub url: Option<String>,
+    /// The server's address, if it is not the cloud's own.
+    pub endpoint: Option<String>,
+    /// The region of an S3 bucket.
+    pub region: Option<String>,
+    /// `environment`, `instance`, or the path of a file.
+    pub credentials: Option<String>,
+    /// The CA certificates for the server.
+    pub ca: Option<PathBuf>,
+    /// The memory for downloads.
+    pub cache: ByteSize,
+    /// The most concurrent uploads of records.
+    pub uploads: u32,
+    /// How long an object is kept after nothing refers to it.
+    pub delete_after: Span,
+    /// How long a deleted topic can be restored.
+    pub keep_deleted: Span,
+    /// How often changed group offsets are uploaded.
+    pub offsets_every: Span,
+}
+
+impl Default for RemoteConfig {
+    fn default() -> Self {
+        Self {
+            url: None,
+            endpoint: None,
+            region: None,
+            credentials: None,
+            ca: None,
+            cache: ByteSize::mib(256),
+            uploads: 4,
+            delete_after: Span::ms(3_600_000),
+            keep_deleted: Span::ms(86_400_000),
+            offsets_every: Span::ms(60_000),
+        }
+    }
+}
+
+impl RemoteConfig {
+    /// The store, if one is configured.
+    pub(crate) fn cloud(&self) -> Option<CloudConfig> {
+        let mut cloud = CloudConfig::new(self.url.clone()?, read_text);
+        cloud.endpoint.clone_from(&self.endpoint);
+        cloud.region.clone_from(&self.region);
+        cloud.credentials.clone_from(&self.credentials);
+        cloud.ca.clone_from(&self.ca);
+        Some(cloud)
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        let has_details = self.endpoint.is_some() || self.credentials.is_some();
+        let missing = has_details.then_some(
+            "remote.url is missing: it is required with remote.endpoint and remote.credentials",
+        );
+        self.cloud().map_or(missing, |cloud| cloud.problem()).map(str::to_owned)
+    }
+
+    /// The most memory that downloads and uploads take.
+    pub(crate) fn memory_bytes_max(&self) -> u64 {
+        let object_bytes_max =
+            tidelog_remote::OBJECT_BYTES + tidelog_types::batch::BATCH_BYTES_MAX as u64;
+        self.url.as_ref().map_or(0, |_| self.cache.0 + u64::from(self.uploads) * object_bytes_max)
+    }
+}

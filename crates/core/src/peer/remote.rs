@@ -1,0 +1,36 @@
+//! `RemotePeerService`: reports tiered replicas, and stores restored offsets.
+
+use std::sync::Arc;
+
+use tidelog_proto::v1::remote_peer_service_server::RemotePeerService;
+use tidelog_proto::v1::{
+    ReportRemoteRequest, ReportRemoteResponse, RestoreOffsetsRequest, RestoreOffsetsResponse,
+};
+use tonic::{Request, Response, Status};
+
+use crate::tiering::{restore, status};
+use crate::{Core, invalid};
+
+/// The service on the internal listener.
+#[derive(Debug)]
+pub(super) struct RemotePeer(pub(super) Arc<Core>);
+
+#[tonic::async_trait]
+impl RemotePeerService for RemotePeer {
+    async fn report_remote(
+        &self,
+        request: Request<ReportRemoteRequest>,
+    ) -> Result<Response<ReportRemoteResponse>, Status> {
+        let topics: Result<Vec<_>, _> =
+            request.get_ref().topic_ids.iter().map(|id| id.parse()).collect();
+        let topics = topics.map_err(|_| invalid("malformed topic id"))?;
+        Ok(Response::new(status::local(&self.0, &*self.0.cluster()?, &topics)))
+    }
+
+    async fn restore_offsets(
+        &self,
+        request: Request<RestoreOffsetsRequest>,
+    ) -> Result<Response<RestoreOffsetsResponse>, Status> {
+        Ok(Response::new(restore::offsets::store(&*self.0.cluster()?, request.get_ref()).await?))
+    }
+}

@@ -1,0 +1,157 @@
+//! `CheckRemote`: compares a partition's objects with its manifest, a few at a time.
+
+use std::collections::BTreeSet;
+
+use futures_util::FutureExt;
+use tidelog_proto::v1::{CheckRemoteRequest, CheckRemoteResponse};
+use tidelog_raft::Partition;
+use tidelog_remote::ObjectKind;
+use tidelog_state::archive::{ObjectId, Row};
+use tidelog_types::RaftGroupId;
+
+use super::{ask_leader, begin, store_failed, to_leader};
+use crate::partition::led_partition;
+use crate::security::audit::changes::Change;
+use crate::tiering::leader::Job;
+use crate::tiering::store::{Context, concurrently, damage};
+use crate::tiering::{StoreError, inventory};
+use crate::{Error, Session};
+
+/// The most objects that one call checks, and the most bytes that it downloads.
+const OBJECTS_MAX: usize = 256;
+const BYTES_MAX: u64 = 128 << 20;
+
+/// The state of one call.
+struct Check<'a> {
+    cx: &'a Context,
+    partition: &'a Partition,
+    request: &'a CheckRemoteRequest,
+    response: CheckRemoteResponse,
+    damaged: BTreeSet<ObjectId>,
+}
+
+pub(crate) async fn check(
+    session: &Session,
+    request: CheckRemoteRequest,
+) -> Result<CheckRemoteResponse, Error> {
+    let cx = &begin(session).await?;
+    let call = to_leader(session, cx, &request.topic, request.partition)?;
+    let change = (request.repair && request.offset == 0).then(|| {
+        Change::topic(
+            "RepairArchive",
+            &request.topic,
+            format_args!("partition={}", request.partition),
+        )
+    });
+    session
+        .audited(change, call.send_or(&request, || on_leader(cx, call.group, &request).boxed()))
+        .await
+}
+
+async fn on_leader(
+    cx: &Context,
+    group: RaftGroupId,
+    request: &CheckRemoteRequest,
+) -> Result<CheckRemoteResponse, Error> {
+    let partition = &led_partition(&cx.cluster, group)?;
+    let run = || {
+        Check {
+            cx,
+            partition,
+            request,
+            response: CheckRemoteResponse::default(),
+            damaged: BTreeSet::new(),
+        }
+        .run()
+        .boxed()
+    };
+    let mut check = run().await.map_err(store_failed)?;
+    let mut found = BTreeSet::new();
+    // A repaired manifest can reveal damaged objects.
+    while request.repair && check.response.problems.iter().any(|problem| !found.contains(problem)) {
+        found.extend(check.response.problems);
+        ask_leader(cx, group, Job::Repair(check.damaged)).await?;
+        check = run().await.map_err(store_failed)?;
+    }
+    found.retain(|problem| !check.response.problems.contains(problem));
+    Ok(CheckRemoteResponse { repaired: found.into_iter().collect(), ..check.response })
+}
+
+impl Check<'_> {
+    async fn run(mut self) -> Result<Self, StoreError> {
+        let rows = self.next_rows().await?;
+        let outcomes = concurrently(rows.iter().map(|row| self.check_object(*row))).await?;
+        for (row, outcome) in rows.iter().zip(outcomes) {
+            self.note(row, outcome);
+        }
+        self.response.objects = rows.len() as u64;
+        // Without all pages it is unknown what is referenced, and an earlier response has named them.
+        if self.response.next_offset.is_none()
+            && let Ok(objects) = damage(inventory::unreferenced(self.cx, self.partition).await)?
+        {
+            let (orphaned, garbage): (Vec<_>, Vec<_>) =
+                objects.into_iter().partition(|object| object.is_orphaned);
+            self.response.unreferenced = garbage.len() as u64;
+            self.response.orphaned =
+                orphaned.into_iter().take(OBJECTS_MAX).map(|object| object.name).collect();
+        }
+        Ok(self)
+    }
+
+    /// Reads the manifest and its pages from the store, and selects the objects of this call.
+    async fn next_rows(&mut self) -> Result<Vec<Row>, StoreError> {
+        let group = self.partition.group();
+        let mut rows = Vec::new();
+        let Some((id, _)) = self.partition.archive().manifest else { return Ok(rows) };
+        let manifest = damage(
+            self.cx.bucket.manifest(&self.cx.bucket.folder(group, ObjectKind::Manifest), id).await,
+        )?;
+        let (mut manifest, _) = manifest
+            .map_err(|err| self.response.problems.push(format!("the manifest: {err}")))
+            .unwrap_or_default();
+        manifest.trim(tidelog_types::Offset(self.request.offset));
+        for listed in manifest.rows {
+            let page = damage(self.cx.bucket.data_rows(group.partition, listed).await)?;
+            for row in self
+                .note(&listed, page)
+                .into_iter()
+                .flatten()
+                .filter(|row| row.extent.end > manifest.log_start)
+            {
+                if rows.len() >= OBJECTS_MAX
+                    || (self.request.read && self.response.bytes >= BYTES_MAX)
+                {
+                    self.response.next_offset = Some(row.extent.start.0);
+                    return Ok(rows);
+                }
+                self.response.bytes += u64::from(row.size);
+                rows.push(row);
+            }
+        }
+        Ok(rows)
+    }
+
+    async fn check_object(&self, row: Row) -> Result<Result<(), StoreError>, StoreError> {
+        let partition = self.partition.group().partition;
+        if !self.request.read {
+            return damage(self.cx.bucket.check_size(partition, row).await);
+        }
+        let _memory = self.cx.core.tiering.objects.acquire().await;
+        damage(self.cx.bucket.check_contents(partition, row).await)
+    }
+
+    /// Reports a damaged object, unless retention has passed it during the check.
+    fn note<T>(&mut self, row: &Row, outcome: Result<T, StoreError>) -> Option<T> {
+        if let Err(err) = &outcome
+            && row.extent.end > self.partition.watermarks().progress.log_start
+        {
+            self.response.problems.push(format!(
+                "offsets {} to {}: {err}",
+                row.extent.start,
+                row.extent.end.0 - 1
+            ));
+            self.damaged.insert(row.id);
+        }
+        outcome.ok()
+    }
+}

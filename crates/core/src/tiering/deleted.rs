@@ -1,0 +1,118 @@
+//! Deletes the objects of deleted topics, once those can no longer be restored.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tidelog_remote::{Folder, ObjectKind};
+use tidelog_state::metadata::{DeletedTopic, Machine, TieringChange};
+use tidelog_types::{PartitionId, Timestamp, TopicId};
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::store::{Context, propose};
+use super::{StoreError, snapshots};
+use crate::Core;
+use crate::cluster::Cluster;
+
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// By this time after a deletion, the topic's last uploads have ended.
+const UPLOADS_END_AFTER: Duration = Duration::from_secs(300);
+
+/// What the controller knows about a deleted topic.
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    at: Instant,
+    has_objects: bool,
+}
+
+/// When a topic can no longer be restored.
+pub(super) fn expiry(core: &Core, topic: &DeletedTopic) -> Timestamp {
+    Timestamp(topic.time.0.saturating_add(core.config.remote.keep_deleted.0.as_millis() as i64))
+}
+
+/// Runs until the broker stops. It works while the broker is the controller.
+pub(super) async fn purge(cx: &Context) {
+    let mut seen = BTreeMap::new();
+    loop {
+        sleep(INTERVAL_MAX.min(cx.core.config.remote.keep_deleted.0)).await;
+        let tables = std::sync::Arc::clone(cx.cluster.machine().tiering());
+        seen.retain(|id, _| tables.deleted().contains_key(id));
+        let pass = async {
+            for (id, topic) in tables.deleted() {
+                let seen =
+                    seen.entry(*id).or_insert(Seen { at: Instant::now(), has_objects: false });
+                if cx.cluster.controller() == Some(cx.cluster.me) && !tables.is_restoring_cluster()
+                {
+                    step(cx, *id, topic, seen).await?;
+                }
+            }
+            Ok(())
+        };
+        cx.core.tiering.problems.record("deletion of deleted topics", pass.await);
+    }
+}
+
+/// Keeps the table bounded in a cluster whose topics ask for a store that it does not have.
+pub(super) async fn forget_without_store(core: &Core, cluster: &Cluster) {
+    loop {
+        sleep(INTERVAL_MAX).await;
+        let tables = std::sync::Arc::clone(cluster.machine().tiering());
+        for (id, topic) in tables.deleted() {
+            if cluster.controller() == Some(cluster.me) && expiry(core, topic) <= core.now() {
+                // The next pass tries again.
+                _ = propose(cluster, TieringChange::Forget(*id)).await;
+            }
+        }
+    }
+}
+
+async fn step(
+    cx: &Context,
+    id: TopicId,
+    topic: &DeletedTopic,
+    seen: &mut Seen,
+) -> Result<(), StoreError> {
+    if topic.is_expired {
+        return delete_objects(cx, id, topic).await;
+    } else if expiry(&cx.core, topic) <= cx.core.now() {
+        return cx.propose(TieringChange::Expire(id)).await;
+    }
+    // Short-lived topics, such as those of reply queues, often upload nothing.
+    if let [origin] = topic.origins[..]
+        && !seen.has_objects
+        && seen.at.elapsed() >= UPLOADS_END_AFTER
+    {
+        seen.has_objects = !cx.bucket.list(&Folder::topic(origin)).await?.folders.is_empty();
+        if !seen.has_objects {
+            cx.propose(TieringChange::Forget(id)).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn delete_objects(cx: &Context, id: TopicId, topic: &DeletedTopic) -> Result<(), StoreError> {
+    // A restore must not find the topic in the metadata without its objects.
+    let backup =
+        snapshots::newest(cx, &Folder::metadata(cx.bucket.cluster()), Machine::decode).await?;
+    let is_needed = |backup: &Machine| {
+        backup.may_have_objects(id)
+            || backup.tiering().deleted().get(&id).is_some_and(|topic| !topic.is_expired)
+    };
+    if backup.is_some_and(|(_, backup)| is_needed(&backup)) {
+        return Ok(());
+    }
+    let mut origins = topic.origins.clone();
+    origins.retain(|origin| cx.cluster.machine().owns_objects_of(origin.cluster));
+    for origin in origins {
+        for partition in 0..topic.partitions {
+            for kind in ObjectKind::ALL {
+                let folder = Folder::partition(origin, PartitionId(partition), kind);
+                let names =
+                    cx.bucket.ids(&folder).await?.iter().map(|(id, _)| folder.object(id)).collect();
+                cx.delete(names).await?;
+            }
+        }
+    }
+    info!(topic = %topic.name, %id, "deleted the objects of a deleted topic");
+    cx.propose(TieringChange::Forget(id)).await
+}

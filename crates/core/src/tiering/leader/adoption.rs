@@ -1,0 +1,156 @@
+//! Fills a partition that is being restored. Every step can be repeated by the next leader.
+//!
+//! The leader appends gap batches up to the end of the old archive, and commits its manifest, which
+//! sends reads of those offsets to the store. Only a compacted log is copied, because compaction needs
+//! it on disk. The write mode of the metadata then adds the offset gap, as after a mirror's failover.
+
+use std::sync::Arc;
+
+use tidelog_remote::{Access, RemoteLog};
+use tidelog_state::archive::{Archive, ArchiveCommand, Manifest};
+use tidelog_state::partition::{ModeCommand, RESTORE_REVISION, SourceCheckpoint, WriteMode};
+use tidelog_state::queue::{Start, Table};
+use tidelog_types::Offset;
+use tidelog_types::batch::{self, Batch, SharedBatch};
+use tracing::info;
+
+use super::{Leader, Step};
+use crate::limits;
+use crate::partition::{append_mirrored, decode};
+use crate::tiering::restore::backup;
+use crate::tiering::store::damage;
+use crate::tiering::{StoreError, call_failed, failed};
+
+impl Leader<'_> {
+    pub(super) async fn adopt(&mut self) -> Result<Step, StoreError> {
+        if self.partition.archive().adopted.is_some() {
+            return Ok(Step::Idle);
+        }
+        let group = self.group();
+        let machine = self.cx.cluster.machine();
+        let origin = machine.origins(group.topic).first().copied();
+        let (mut manifest, mut backup) =
+            backup::of_partition(&self.cx, origin, group.partition).await?;
+        backup.queues.fit_to_restore(manifest.end(), |id| {
+            machine.queues().get(id).is_some_and(|queue| queue.topic == group.topic)
+        });
+        // Without a table, these queues would start at the end and skip restored records.
+        for queue in
+            machine.queues().on_topic(group.topic).filter(|queue| queue.start == Start::Latest)
+        {
+            let cursor = if queue.owns_topic || group.partition.0 >= queue.initial_partitions {
+                manifest.log_start
+            } else {
+                backup.high_watermark.clamp(manifest.log_start, manifest.end())
+            };
+            backup.queues.add_if_missing(queue.id, Table::new(cursor, machine.protects(queue)));
+        }
+        manifest.compacted_to = Offset::ZERO;
+
+        let mode = ModeCommand::Set {
+            revision: RESTORE_REVISION,
+            mode: WriteMode::Mirror,
+            gap: 0,
+            source_end: Offset::ZERO,
+        };
+        self.partition.change_write_state(&mode).await.map_err(failed)?;
+        let placeholders_end = self.fill(&manifest).await?;
+
+        // If this cluster is lost too before its first upload, the next one must skip its offsets as well.
+        let mut uploaded = backup.clone();
+        let gap = machine.mirrors().mode(group.topic).map_or(0, |mode| mode.gap(group.partition.0));
+        uploaded.high_watermark = backup.high_watermark.max(manifest.end()).plus(gap);
+
+        let mut archive = if origin.is_some() {
+            self.put_manifest(&mut manifest, &uploaded).await?
+        } else {
+            Archive::default()
+        };
+        archive.adopted = Some((placeholders_end, self.term));
+        archive.evictable_end = placeholders_end;
+        let mut command = ArchiveCommand::new(self.term, archive);
+        command.restored = Some(backup);
+        self.replicate(command).await?;
+        info!(%group, offset = manifest.end().0, bytes = archive.extent.bytes, "restored a partition");
+        Ok(Step::Idle)
+    }
+
+    /// Appends up to the manifest's end, and returns the offset up to which reads go to the store. A
+    /// compacted log with a damaged object stays there too, so that only its readers get an error.
+    async fn fill(&self, manifest: &Manifest) -> Result<Offset, StoreError> {
+        if self.is_compacted() && self.partition.write_state().source.stop.is_empty() {
+            self.append(manifest.log_start, Vec::new()).await?;
+            let Err(err) = damage(self.copy_records(manifest).await)? else {
+                return Ok(manifest.log_start);
+            };
+            // The next leader must not take the placeholders for copied records.
+            let mut source = SourceCheckpoint::default();
+            source.stop = err.to_string();
+            self.partition
+                .change_write_state(&ModeCommand::Checkpoint(RESTORE_REVISION, source))
+                .await
+                .map_err(failed)?;
+        }
+        self.append(manifest.end(), Vec::new()).await.map(|()| manifest.end())
+    }
+
+    /// Appends the committed records that the log lacks.
+    async fn copy_records(&self, manifest: &Manifest) -> Result<(), StoreError> {
+        let id = self.cx.new_id(0, self.term);
+        let mut archive = Archive::default();
+        archive.manifest = Some((id, 0));
+        archive.extent = manifest.extent();
+        archive.adopted = Some((Offset::ZERO, self.term));
+        let source = RemoteLog::new(Arc::clone(&self.cx.bucket), self.group());
+        source.keep_manifest(id, Arc::new(manifest.clone()));
+        while self.log_end() < manifest.end() {
+            let _memory = self.cx.core.tiering.objects.acquire().await;
+            let from = self.log_end();
+            let block =
+                source.read(&archive, from, usize::MAX, Access::Until(manifest.end())).await?;
+            let end = block.end().expect("a read returns a batch");
+            let copies = decode(&self.cx.core, block.batches, move |batches| copy(batches, from))
+                .await
+                .map_err(call_failed)?;
+            self.append(
+                end,
+                copies.map_err(|err| {
+                    failed(format_args!("cannot copy the records from offset {from}: {err}"))
+                })?,
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn append(&self, end: Offset, batches: Vec<Batch>) -> Result<(), StoreError> {
+        append_mirrored(
+            &self.cx.core,
+            &self.cx.cluster,
+            self.group(),
+            RESTORE_REVISION,
+            self.log_end()..end,
+            batches,
+        )
+        .await
+        .map_err(call_failed)
+    }
+
+    fn log_end(&self) -> Offset {
+        self.partition.watermarks().progress.high_watermark
+    }
+}
+
+fn copy(batches: Vec<SharedBatch>, from: Offset) -> Result<Vec<Batch>, batch::BatchError> {
+    let copy = |batch: SharedBatch| {
+        batch::mirror(
+            &batch.into_bytes(),
+            from,
+            batch::Origin::Tidelog,
+            limits::DECOMPRESSED_BYTES_MAX,
+        )
+        .map(|copy| copy.batch)
+        .transpose()
+    };
+    batches.into_iter().filter(SharedBatch::has_records).filter_map(copy).collect()
+}

@@ -1,0 +1,155 @@
+//! Everything that a partition's leader does to its archive, one step at a time.
+//!
+//! Because the steps never overlap, garbage collection cannot see an upload of its own term that is
+//! not committed yet.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `commit` | uploads a manifest, and replicates its name |
+//! | `upload` | uploads new records |
+//! | `rewrite` | replaces the archive of a compacted log |
+//! | `sweep` | deletes unreferenced objects |
+//! | `repair` | replaces damaged objects |
+//! | `closing` | deletes the archive when tiering is turned off |
+//! | `adoption` | fills a partition that is being restored |
+
+mod adoption;
+mod closing;
+mod commit;
+mod repair;
+mod rewrite;
+mod sweep;
+mod upload;
+
+use std::collections::BTreeSet;
+use std::ops::Deref;
+
+use futures_util::FutureExt;
+use tidelog_state::archive::{Manifest, ObjectId};
+use tidelog_state::metadata::TierMode;
+use tidelog_types::Term;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use self::sweep::Sweeper;
+use super::eviction::Scope;
+use super::worker::{Request, Worker};
+use super::{StoreError, failed};
+
+/// A worker, during one term in which its replica leads.
+#[derive(Debug)]
+pub(super) struct Leader<'a> {
+    worker: &'a Worker,
+    term: Term,
+    /// The highest number of a manifest in the store, once it has been listed.
+    listed: Option<u64>,
+    committed_at: Instant,
+    /// The objects that will replace the archive of a compacted log.
+    rewrite: Option<Manifest>,
+    sweeper: Sweeper,
+}
+
+/// What an operator asks of a leader.
+#[derive(Debug)]
+pub(super) enum Job {
+    /// Upload all stable records, and then evict.
+    Flush(Scope),
+    /// Rebuild the manifest, and replace these data objects.
+    Repair(BTreeSet<ObjectId>),
+}
+
+/// What a step has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// There may be more to do now.
+    Worked,
+    Idle,
+}
+
+impl Deref for Leader<'_> {
+    type Target = Worker;
+
+    fn deref(&self) -> &Worker {
+        self.worker
+    }
+}
+
+impl<'a> Leader<'a> {
+    pub(super) fn new(worker: &'a Worker, term: Term) -> Self {
+        Self {
+            worker,
+            term,
+            listed: None,
+            committed_at: Instant::now(),
+            rewrite: None,
+            sweeper: Sweeper::new(&worker.cx),
+        }
+    }
+
+    /// Runs until the future is dropped.
+    pub(super) async fn run(mut self, requests: &mut mpsc::Receiver<Request>) {
+        let worker = self.worker;
+        let problems = &worker.shared.leader_problems;
+        let mut failures = 0;
+        loop {
+            let is_restoring = self.cx.cluster.refuse_restoring(self.group().topic).is_err();
+            let step = if is_restoring {
+                problems.record("restore", self.adopt().boxed().await)
+            } else {
+                problems.record("upload", self.step().boxed().await)
+            };
+            failures = step.map_or(failures + 1, |_| 0);
+            if step.is_none() {
+                self.sweeper.note_failure();
+            }
+            if !is_restoring && self.is_sweep_due() {
+                problems.record("garbage collection", self.sweep().boxed().await);
+            }
+            tokio::select! {
+                biased;
+                Some((job, reply)) = requests.recv() => drop(reply.send(self.handle(job).boxed().await)),
+                () = tokio::task::yield_now(), if step == Some(Step::Worked) => {}
+                () = worker.pause(failures) => {}
+            }
+        }
+    }
+
+    async fn step(&mut self) -> Result<Step, StoreError> {
+        let policy = self.policy();
+        let archive = self.partition.archive();
+        self.track_oldest(policy).await;
+        self.rewrite.take_if(|_| policy.mode != TierMode::On);
+        match (policy.mode, archive.manifest) {
+            (TierMode::On, None) if self.stable_end().0 > 0 => self.open_archive().await?,
+            (_, None) => return Ok(Step::Idle),
+            (TierMode::Deleting, _) => self.close_archive().await?,
+            // A replica that lost the end of its log may have evicted what its manifest does not list.
+            _ if self.upload_start() < self.partition.local_start() => {
+                self.repair(&BTreeSet::new()).await?
+            }
+            (TierMode::On, _) if self.is_upload_due(policy) => {
+                self.upload().await?;
+                self.rewrite_step().await?;
+            }
+            _ if archive.is_closing || self.is_manifest_outdated(policy).await? => {
+                self.recommit().await?
+            }
+            (TierMode::On, _) => return self.rewrite_step().await,
+            _ => return Ok(Step::Idle),
+        }
+        Ok(Step::Worked)
+    }
+
+    async fn handle(&mut self, job: Job) -> Result<(), StoreError> {
+        match job {
+            Job::Repair(damaged) => self.repair(&damaged).await,
+            Job::Flush(_) if self.policy().mode != TierMode::On => Err(failed(
+                "the topic does not upload: set remote.storage.enable=true and remote.log.copy.disable=false",
+            )),
+            Job::Flush(scope) => {
+                self.flush().await?;
+                self.evict(scope).await
+            }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Reads stable records from the log, and uploads them.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tidelog_remote::{BLOCK_BYTES, Block, OBJECT_BYTES, ObjectBuilder};
+use tidelog_state::archive::Row;
+use tidelog_state::metadata::{TierMode, TierPolicy};
+use tidelog_types::Offset;
+use tidelog_types::sync::MutexExt;
+use tidelog_types::transaction::Isolation;
+use tokio::time::Instant;
+
+use super::Leader;
+use crate::partition::{LogReader, append_time_at, wait_until_readable};
+use crate::tiering::worker::Oldest;
+use crate::tiering::{StoreError, call_failed, failed};
+
+impl Leader<'_> {
+    /// The first offset that is not uploaded. Retention may have overtaken the archive.
+    pub(super) fn upload_start(&self) -> Offset {
+        self.partition.archive().extent.end.max(self.log_start())
+    }
+
+    /// The end of the records that can be uploaded now.
+    pub(super) fn stable_end(&self) -> Offset {
+        let view = self.partition.watermarks();
+        self.partition.last_stable_offset(&view).min(view.readable)
+    }
+
+    /// Notes the age of the first record that waits.
+    pub(super) async fn track_oldest(&self, policy: TierPolicy) {
+        let offset = self.upload_start();
+        let known = *self.shared.oldest.locked();
+        let oldest =
+            if policy.mode != TierMode::On || offset >= self.partition.watermarks().readable {
+                None
+            } else if known.is_some_and(|known| known.offset == offset) {
+                known
+            } else {
+                // If the record cannot be read, its upload reports that.
+                let appended = append_time_at(&self.partition, offset).await.ok().flatten();
+                let age_ms =
+                    appended.and_then(|time| u64::try_from(self.cx.core.now().0 - time.0).ok());
+                Some(Oldest {
+                    offset,
+                    age_then: Duration::from_millis(age_ms.unwrap_or(0)),
+                    seen_at: Instant::now(),
+                })
+            };
+        *self.shared.oldest.locked() = oldest;
+    }
+
+    /// An object is due when it is old or full, or when it would let the replicas evict a segment.
+    pub(super) fn is_upload_due(&self, policy: TierPolicy) -> bool {
+        let start = self.upload_start();
+        let end = self.stable_end();
+        let is_old = || {
+            self.shared.oldest.locked().is_some_and(|oldest| oldest.age() >= policy.upload_interval)
+        };
+        let is_full = || {
+            self.partition.bytes_from(start).saturating_sub(self.partition.bytes_from(end))
+                >= OBJECT_BYTES
+        };
+        start < end && (is_old() || self.partition.segment_start(end) > start || is_full())
+    }
+
+    /// Uploads and commits one object.
+    pub(super) async fn upload(&mut self) -> Result<(), StoreError> {
+        let mut manifest = self.manifest().await?;
+        manifest.trim(self.log_start());
+        let offsets = manifest.end()..self.stable_end();
+        if !offsets.is_empty() {
+            manifest.push(self.put_records(offsets).await?);
+        }
+        self.commit(manifest).await
+    }
+
+    /// Uploads the records that are stable now, and the queues.
+    pub(super) async fn flush(&mut self) -> Result<(), StoreError> {
+        wait_until_readable(&self.partition, self.partition.watermarks().progress.high_watermark)
+            .await
+            .map_err(call_failed)?;
+        let end = self.stable_end();
+        if self.partition.archive().manifest.is_none() {
+            self.open_archive().await?;
+        }
+        loop {
+            self.upload().await?;
+            if self.upload_start() >= end {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Uploads one object with the first of `offsets`.
+    pub(super) fn put_records(
+        &self,
+        offsets: Range<Offset>,
+    ) -> BoxFuture<'_, Result<Row, StoreError>> {
+        async move {
+            let _memory = self.cx.core.tiering.objects.acquire().await;
+            let mut object = ObjectBuilder::new(offsets.start);
+            while !object.is_full() && object.end() < offsets.end {
+                let block = self.read_block(object.end()..offsets.end).await?;
+                object = self
+                    .cx
+                    .core
+                    .env
+                    .blocking(move || {
+                        object.push(&block);
+                        object
+                    })
+                    .await
+                    .map_err(failed)?;
+            }
+            self.cx
+                .bucket
+                .put_data(self.group(), self.cx.new_id(object.end().0, self.term), object)
+                .await
+        }
+        .boxed()
+    }
+
+    /// Does not wait for the read throttle: uploads that fall behind the producers would fill the disk.
+    async fn read_block(&self, mut offsets: Range<Offset>) -> Result<Block, StoreError> {
+        let mut reader = LogReader::new(self.partition.clone(), Isolation::ReadCommitted);
+        let mut block = Block::default();
+        while !offsets.is_empty() && block.bytes() < BLOCK_BYTES * 3 / 4 {
+            let read = reader
+                .read(&self.cx.core, offsets.start, BLOCK_BYTES - block.bytes())
+                .await
+                .map_err(call_failed)?;
+            block.batches.extend(
+                read.batches.into_iter().take_while(|batch| batch.base_offset() < offsets.end),
+            );
+            read.aborted.iter().for_each(|aborted| block.aborted.insert(aborted));
+            let next = block.end().filter(|end| *end > offsets.start);
+            offsets.start = next.ok_or_else(|| {
+                failed(format_args!("offset {} is not on the leader's disk yet", offsets.start))
+            })?;
+        }
+        Ok(block)
+    }
+}

@@ -1,0 +1,87 @@
+//! Tiered storage: uploads, eviction, garbage collection, and the backup and restore of the cluster.
+//!
+//! Producers never wait for any of it. Reads are in the partition layer, the formats in
+//! `tidelog_state::archive`, and the reasons in `docs/adr/0055-tiered-storage.md`.
+//!
+//! | Module | Runs on | Job |
+//! |---|---|---|
+//! | `supervisor` | every broker | starts the tasks below |
+//! | `worker` | every tiered replica | its task, and the state that others can see |
+//! | `eviction` | every tiered replica | deletes the local segments that the store has |
+//! | `leader` | a partition's leader | every change to its archive |
+//! | `snapshots` | the controller and the coordinators | upload the metadata and the offsets |
+//! | `deleted` | the controller | deletes the objects of deleted topics |
+//! | `restore` | the controller and the leaders | brings a cluster or a topic back |
+//! | `calls`, `status`, `health` | any broker | what operators ask and see |
+//!
+//! # Invariants
+//!
+//! - Only committed records below the last stable offset are uploaded.
+//! - A replica evicts a segment only after this broker has seen its objects in the store.
+//! - An object is deleted only after the newest manifest in the store has not named it for
+//!   `remote.delete_after`, and only while no other cluster has taken over.
+//! - A topic serves no client while it is being restored.
+
+pub(crate) mod calls;
+mod deleted;
+mod eviction;
+pub(crate) mod health;
+mod inventory;
+mod leader;
+pub(crate) mod restore;
+mod snapshots;
+pub(crate) mod status;
+mod store;
+mod supervisor;
+mod worker;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::{Arc, Mutex};
+
+use tidelog_remote::Error as StoreError;
+use tidelog_types::RaftGroupId;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use self::health::Problems;
+pub(crate) use self::store::open_bucket;
+pub use self::store::probe_remote;
+pub(crate) use self::supervisor::supervise;
+use crate::config::RemoteConfig;
+
+/// What a broker's tasks for tiered storage share.
+#[derive(Debug)]
+pub(crate) struct TieringRuntime {
+    /// One permit for each data object that is in memory.
+    objects: Semaphore,
+    workers: Mutex<BTreeMap<RaftGroupId, Arc<worker::Shared>>>,
+    /// The problems that belong to no partition.
+    problems: Problems,
+    /// When this broker last confirmed that it may evict.
+    confirmed_at: Mutex<Option<Instant>>,
+    /// When the current problems began, and the free disk space then.
+    outage: Mutex<Option<(Instant, u64)>>,
+}
+
+impl TieringRuntime {
+    pub(crate) fn new(config: &RemoteConfig) -> Self {
+        Self {
+            objects: Semaphore::new(config.uploads as usize),
+            workers: Mutex::default(),
+            problems: Problems::default(),
+            confirmed_at: Mutex::default(),
+            outage: Mutex::default(),
+        }
+    }
+}
+
+/// The error for a step that cannot be done now, for another reason than a damaged object.
+fn failed(reason: impl Display) -> StoreError {
+    StoreError::Unavailable(reason.to_string())
+}
+
+/// Like [`failed`], for a call within the cluster.
+fn call_failed(error: crate::Error) -> StoreError {
+    StoreError::Unavailable(error.message)
+}

@@ -1,0 +1,181 @@
+//! Collects the state of tiered partitions from their replicas.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use prost::Message;
+use tidelog_proto::v1::{
+    RemotePartition, RemoteReplica, ReportRemoteRequest, ReportRemoteResponse,
+};
+use tidelog_raft::Partition;
+use tidelog_state::metadata::{Machine, TierMode, TierPolicy};
+use tidelog_types::sync::MutexExt;
+use tidelog_types::{BrokerId, LogIndex, PartitionId, RaftGroupId, TopicId};
+
+use super::health;
+use super::supervisor::is_tiered;
+use crate::Core;
+use crate::cluster::Cluster;
+use crate::cluster::hosted::can_serve;
+
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The reports of all brokers that have responded.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    replicas: BTreeMap<RaftGroupId, Vec<Report>>,
+    pub(super) problems: Vec<String>,
+}
+
+/// The report of one replica.
+#[derive(Debug)]
+pub(super) struct Report {
+    pub(super) broker: BrokerId,
+    pub(super) revision: LogIndex,
+    pub(super) partition: RemotePartition,
+    is_leader: bool,
+}
+
+impl Survey {
+    pub(super) fn of(&self, group: RaftGroupId) -> &[Report] {
+        self.replicas.get(&group).map_or(&[], Vec::as_slice)
+    }
+
+    /// The leader's report. A deposed leader may report too.
+    pub(super) fn leader(&self, group: RaftGroupId) -> Option<&RemotePartition> {
+        let leaders = self.of(group).iter().filter(|report| report.is_leader);
+        leaders.max_by_key(|report| report.revision).map(|report| &report.partition)
+    }
+
+    /// The leader's report, with a follower's problem if the leader has none.
+    pub(super) fn partition(&self, group: RaftGroupId) -> RemotePartition {
+        let offline = || RemotePartition {
+            partition: group.partition.0,
+            problem: "it has no leader".to_owned(),
+            ..Default::default()
+        };
+        let mut partition = self.leader(group).cloned().unwrap_or_else(offline);
+        if partition.problem.is_empty()
+            && let Some(other) =
+                self.of(group).iter().find(|report| !report.partition.problem.is_empty())
+        {
+            partition.problem = format!("broker {}: {}", other.broker, other.partition.problem);
+        }
+        partition
+    }
+
+    fn add(&mut self, broker: BrokerId, topics: &[TopicId], response: ReportRemoteResponse) {
+        self.problems
+            .extend(response.problems.iter().map(|problem| format!("broker {broker}: {problem}")));
+        for RemoteReplica { topic, partition, is_leader, revision } in response.replicas {
+            if let Some((topic, partition)) =
+                topics.get(topic as usize).zip(RemotePartition::decode(partition).ok())
+            {
+                let group = RaftGroupId::new(*topic, PartitionId(partition.partition));
+                self.replicas.entry(group).or_default().push(Report {
+                    broker,
+                    revision: LogIndex(revision),
+                    partition,
+                    is_leader,
+                });
+            }
+        }
+    }
+}
+
+/// Asks all live brokers about their replicas of `topics`.
+pub(super) fn survey<'a>(
+    core: &'a Core,
+    cluster: &'a Cluster,
+    topics: &'a [TopicId],
+) -> BoxFuture<'a, Survey> {
+    async move {
+        let request =
+            &ReportRemoteRequest { topic_ids: topics.iter().map(TopicId::to_string).collect() };
+        let ask = |broker: BrokerId| async move {
+            let response = if broker == cluster.me.broker {
+                local(core, cluster, topics)
+            } else {
+                cluster.forward(broker, request, REPORT_TIMEOUT).await.ok()?
+            };
+            Some((broker, response))
+        };
+        let mut survey = Survey::default();
+        for (broker, response) in
+            join_all(cluster.live_brokers().into_iter().map(ask)).await.into_iter().flatten()
+        {
+            survey.add(broker, topics, response);
+        }
+        survey
+    }
+    .boxed()
+}
+
+/// This broker's part of a survey.
+pub(crate) fn local(core: &Core, cluster: &Cluster, topics: &[TopicId]) -> ReportRemoteResponse {
+    let machine = cluster.machine();
+    let positions = BTreeMap::from_iter(topics.iter().zip(0..));
+    let replicas = cluster.hosted.all().into_iter().filter_map(|replica| {
+        let topic = *positions.get(&replica.group.topic)?;
+        let partition = replica.partition()?;
+        // Read this first: the local start is final only after a revision that closes the archive.
+        let revision = partition.archive().revision.0;
+        let mut report = of_replica(core, &machine, partition);
+        report.problem = health::of_replica(core, &machine, &replica).unwrap_or_default();
+        Some(RemoteReplica {
+            topic,
+            partition: report.encode_to_vec().into(),
+            is_leader: can_serve(&replica.leadership()?),
+            revision,
+        })
+    });
+    ReportRemoteResponse { replicas: replicas.collect(), problems: core.tiering.problems.all() }
+}
+
+/// The tiered partitions that this broker leads.
+pub(crate) fn led(core: &Core, cluster: &Cluster) -> Vec<(TierPolicy, RemotePartition)> {
+    let machine = cluster.machine();
+    let led = cluster
+        .hosted
+        .all()
+        .into_iter()
+        .filter(|replica| is_tiered(&machine, replica) && replica.leads());
+    led.filter_map(|replica| {
+        Some((
+            machine.tier_policy(replica.group.topic),
+            of_replica(core, &machine, replica.partition()?),
+        ))
+    })
+    .collect()
+}
+
+fn of_replica(core: &Core, machine: &Machine, partition: &Partition) -> RemotePartition {
+    let group = partition.group();
+    let progress = partition.watermarks().progress;
+    let writes = partition.write_state();
+    let archive = partition.archive();
+    let end = archive.extent.end.max(progress.log_start);
+    let oldest =
+        core.tiering.workers.locked().get(&group).and_then(|worker| *worker.oldest.locked());
+    let is_filled =
+        machine.mirrors().mode(group.topic).is_some_and(|mode| writes.revision >= mode.revision)
+            && progress.high_watermark >= writes.settled_at;
+    RemotePartition {
+        partition: group.partition.0,
+        remote: Some((progress.log_start..end).into()),
+        local: Some((partition.local_start()..progress.high_watermark).into()),
+        remote_bytes: archive.extent.bytes,
+        objects: archive.objects,
+        local_bytes: partition.log_bytes(),
+        pending_bytes: if machine.tier_policy(group.topic).mode == TierMode::On {
+            partition.bytes_from(end)
+        } else {
+            0
+        },
+        lag_ms: oldest.map_or(0, |oldest| oldest.age().as_millis() as u64),
+        problem: String::new(),
+        is_restoring: machine.tiering().restoring().contains(&group.topic) && !is_filled,
+    }
+}

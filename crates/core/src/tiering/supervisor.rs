@@ -1,0 +1,79 @@
+//! Runs a broker's tasks for tiered storage.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tidelog_state::metadata::Machine;
+use tidelog_types::sync::MutexExt;
+use tidelog_types::{FeatureLevel, RaftGroupId};
+use tokio::task::{AbortHandle, JoinSet};
+
+use super::store::Context;
+use super::worker::Worker;
+use super::{deleted, health, restore, snapshots};
+use crate::Core;
+use crate::cluster::Cluster;
+use crate::cluster::hosted::Replica;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the broker stops.
+pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
+    let Some(cx) = Context::of(&core, &cluster) else {
+        return deleted::forget_without_store(&core, &cluster).await;
+    };
+    // A broker that replays old metadata must not act on it.
+    while !cluster.has_caught_up() || cluster.machine().feature_level() < FeatureLevel::TIERING {
+        cluster.node.ticker().tick(INTERVAL).await;
+    }
+    let tasks = [
+        keep_workers(&cx).boxed(),
+        snapshots::back_up_metadata(&cx).boxed(),
+        snapshots::back_up_offsets(&cx).boxed(),
+        deleted::purge(&cx).boxed(),
+        restore::finish(&cx).boxed(),
+    ];
+    futures_util::future::join_all(tasks).await;
+}
+
+/// Whether a replica uses the store.
+pub(super) fn is_tiered(machine: &Machine, replica: &Replica) -> bool {
+    let topic = replica.group.topic;
+    replica.partition().is_some_and(|partition| {
+        partition.archive().manifest.is_some()
+            || machine.may_have_objects(topic)
+            || machine.tiering().restoring().contains(&topic)
+    })
+}
+
+async fn keep_workers(cx: &Context) {
+    let mut tasks = JoinSet::new();
+    let mut running = BTreeMap::<RaftGroupId, (Arc<Replica>, AbortHandle)>::new();
+    loop {
+        let machine = cx.cluster.machine();
+        let tiered =
+            cx.cluster.hosted.all().into_iter().filter(|replica| is_tiered(&machine, replica));
+        let mut wanted = BTreeMap::from_iter(tiered.map(|replica| (replica.group, replica)));
+        while tasks.try_join_next().is_some() {}
+        running.retain(|group, (replica, task)| {
+            let is_kept = !task.is_finished()
+                && wanted.get(group).is_some_and(|wanted| Arc::ptr_eq(wanted, replica));
+            if is_kept {
+                wanted.remove(group);
+            } else {
+                task.abort();
+                cx.core.tiering.workers.locked().remove(group);
+            }
+            is_kept
+        });
+        for (group, replica) in wanted {
+            let partition = replica.partition().expect("a tiered replica is open").clone();
+            running.insert(group, (replica, tasks.spawn(Worker::start(cx.clone(), partition))));
+        }
+        drop(machine);
+        health::track_outage(&cx.core, &cx.cluster);
+        cx.cluster.node.ticker().tick(INTERVAL).await;
+    }
+}

@@ -1,0 +1,150 @@
+//! The task of one tiered replica. It always evicts, and changes the archive while the replica leads.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tidelog_raft::{DiskSpace, Partition};
+use tidelog_remote::RemoteLog;
+use tidelog_state::metadata::TierPolicy;
+use tidelog_types::sync::MutexExt;
+use tidelog_types::{Offset, RaftGroupId, canary};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+
+use super::StoreError;
+use super::eviction::Scope;
+use super::health::Problems;
+use super::leader::{Job, Leader};
+use super::store::Context;
+use crate::cluster::hosted::can_serve;
+
+/// How often a worker looks for work.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The longest pause after failures.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+const JOBS_MAX: usize = 4;
+
+/// An operator's job for the leader, and the channel for its result.
+pub(super) type Request = (Job, oneshot::Sender<Result<(), StoreError>>);
+
+/// A tiered replica.
+#[derive(Debug)]
+pub(super) struct Worker {
+    pub(super) cx: Context,
+    pub(super) partition: Partition,
+    pub(super) shared: Arc<Shared>,
+}
+
+/// What other tasks can see and ask of a worker.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) requests: mpsc::Sender<Request>,
+    /// The problems of every replica, and those that end with the leadership.
+    pub(super) problems: Problems,
+    pub(super) leader_problems: Problems,
+    pub(super) oldest: Mutex<Option<Oldest>>,
+}
+
+/// The oldest record that a leader has not uploaded.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Oldest {
+    pub(super) offset: Offset,
+    /// Its age at `seen_at`. From then on it ages by monotonic time, so a wrong clock cannot delay its
+    /// upload by more than one interval.
+    pub(super) age_then: Duration,
+    pub(super) seen_at: Instant,
+}
+
+impl Oldest {
+    pub(super) fn age(self) -> Duration {
+        self.age_then + self.seen_at.elapsed()
+    }
+}
+
+impl Worker {
+    /// Registers the worker, and returns its task.
+    pub(super) fn start(cx: Context, partition: Partition) -> BoxFuture<'static, ()> {
+        let (requests, mailbox) = mpsc::channel(JOBS_MAX);
+        let shared = Arc::new(Shared {
+            requests,
+            problems: Problems::of(partition.group()),
+            leader_problems: Problems::of(partition.group()),
+            oldest: Mutex::default(),
+        });
+        cx.core.tiering.workers.locked().insert(partition.group(), Arc::clone(&shared));
+        let worker = Self { cx, partition, shared };
+        async move { _ = futures_util::future::join(worker.keep_evicting(), worker.lead(mailbox)).await }.boxed()
+    }
+
+    pub(super) fn group(&self) -> RaftGroupId {
+        self.partition.group()
+    }
+
+    pub(super) fn remote(&self) -> &Arc<RemoteLog> {
+        self.partition.remote().expect("the broker has an object store")
+    }
+
+    pub(super) fn policy(&self) -> TierPolicy {
+        self.cx.cluster.machine().tier_policy(self.group().topic)
+    }
+
+    pub(super) fn log_start(&self) -> Offset {
+        self.partition.watermarks().progress.log_start
+    }
+
+    pub(super) fn is_compacted(&self) -> bool {
+        self.cx
+            .cluster
+            .machine()
+            .topic_config(self.group().topic)
+            .is_none_or(|config| config.compaction.is_some())
+    }
+
+    /// Whether the disk will soon reject records.
+    pub(super) fn is_short_of_space(&self) -> bool {
+        let node = &self.cx.cluster.node;
+        node.space() != DiskSpace::Enough
+            || node
+                .free_bytes()
+                .is_some_and(|free| free / 2 < self.cx.core.config.storage.free_min.0)
+    }
+
+    /// Waits for the next attempt, for longer after `failures` in a row.
+    pub(super) async fn pause(&self, failures: u32) {
+        match failures {
+            0 => self.cx.cluster.node.ticker().tick(INTERVAL).await,
+            _ => sleep(INTERVAL.saturating_mul(failures).min(BACKOFF_MAX)).await,
+        }
+    }
+
+    async fn keep_evicting(&self) {
+        let mut failures = 0;
+        loop {
+            self.pause(failures).await;
+            let scope = if self.is_short_of_space() { Scope::All } else { Scope::Due };
+            let evicted = self.shared.problems.record("eviction", self.evict(scope).boxed().await);
+            failures = evicted.map_or(failures + 1, |()| 0);
+        }
+    }
+
+    async fn lead(&self, mut requests: mpsc::Receiver<Request>) {
+        let mut leadership = self.partition.leadership();
+        while let Ok(term) = leadership.wait_for(can_serve).map(|now| now.map(|now| now.term)).await
+        {
+            let deposed = leadership.wait_for(|now| {
+                (now.term != term || now.role != tidelog_raft::Role::Leader)
+                    && !canary!(SweepNotFenced)
+            });
+            tokio::select! {
+                biased;
+                is_closed = deposed.map(|now| now.is_err()) => if is_closed { return },
+                () = Leader::new(self, term).run(&mut requests).boxed() => {}
+            }
+            while requests.try_recv().is_ok() {}
+            self.shared.leader_problems.clear();
+            *self.shared.oldest.locked() = None;
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The parts of an object's name.
+//!
+//! ```text
+//! origin  cluster u128 | topic u128
+//! id      number u64 | term u64 | nonce u64
+//! ```
+
+use std::fmt;
+
+use tidelog_types::{Term, TopicId};
+
+use crate::DecodeError;
+use crate::codec::{Reader, Writer};
+use crate::metadata::ClusterId;
+
+/// The topic that uploaded an object. A restored topic also uses the objects of its predecessors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Origin {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The topic's id in that cluster.
+    pub topic: TopicId,
+}
+
+/// The last part of an object's name. No id is used twice, so no object is ever overwritten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct ObjectId {
+    /// The end offset of a data object or a page, or the serial number of any other object.
+    pub number: u64,
+    /// The term of the leader that uploaded it.
+    pub term: Term,
+    nonce: u64,
+}
+
+impl Origin {
+    /// Names a topic of a cluster.
+    #[must_use]
+    pub const fn new(cluster: ClusterId, topic: TopicId) -> Self {
+        Self { cluster, topic }
+    }
+
+    pub(crate) fn write(writer: &mut Writer, origin: &Self) {
+        writer.u128(origin.cluster.0);
+        writer.u128(origin.topic.0);
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { cluster: ClusterId(reader.u128()?), topic: TopicId(reader.u128()?) })
+    }
+}
+
+impl ObjectId {
+    /// Builds an id. `nonce` must be random.
+    #[must_use]
+    pub const fn new(number: u64, term: Term, nonce: u64) -> Self {
+        Self { number, term, nonce }
+    }
+
+    /// The inverse of `to_string`. Returns `None` for the name of any other file.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (number, rest) = text.split_once('-')?;
+        let (term, nonce) = rest.split_once('-')?;
+        let id = Self::new(
+            number.parse().ok()?,
+            Term(term.parse().ok()?),
+            u64::from_str_radix(nonce, 16).ok()?,
+        );
+        (i64::try_from(id.number).is_ok() && id.to_string() == text).then_some(id)
+    }
+
+    pub(super) fn write(self, writer: &mut Writer) {
+        writer.u64(self.number);
+        writer.u64(self.term.0);
+        writer.u64(self.nonce);
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self::new(reader.u64()?, Term(reader.u64()?), reader.u64()?))
+    }
+}
+
+impl fmt::Display for ObjectId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:020}-{}-{:016x}", self.number, self.term.0, self.nonce)
+    }
+}

@@ -1,0 +1,83 @@
+//! What the replicas of a partition know about its archive.
+//!
+//! ```text
+//! revision u64 | option (id, bytes u32) | extent | objects u64 | queues_revision u64
+//! | evictable_end u64 | is_closing flag | adopted option (end u64, term u64)
+//! ```
+
+use tidelog_types::{LogIndex, Offset, Term};
+
+use super::{Extent, ObjectId};
+use crate::DecodeError;
+use crate::codec::{Reader, Writer};
+
+/// The replicated state of a partition's archive.
+///
+/// Invariant: `evictable_end <= extent.end <= high watermark`. A record at or above the log start is
+/// on every replica's disk, or else below `evictable_end`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Archive {
+    /// The index of the last change, or 0 if the partition never had an archive.
+    pub revision: LogIndex,
+    /// The object that has the manifest, and how many of its bytes that takes.
+    pub manifest: Option<(ObjectId, u32)>,
+    /// The uploaded records.
+    pub extent: Extent,
+    /// The number of data objects.
+    pub objects: u64,
+    /// The revision of the queue tables that were uploaded with the manifest.
+    pub queues_revision: u64,
+    /// Replicas may delete their records below this offset.
+    pub evictable_end: Offset,
+    /// Whether the archive is about to be deleted, so that replicas must evict nothing more.
+    pub is_closing: bool,
+    /// For a restored partition: the offset up to which its log has only placeholders, and the term
+    /// of the restore, which is the leader epoch of the restored records.
+    pub adopted: Option<(Offset, Term)>,
+}
+
+impl Archive {
+    /// Whether a replica may lack records from `log_start` on.
+    #[must_use]
+    pub fn may_be_only_copy(&self, log_start: Offset) -> bool {
+        self.evictable_end > log_start
+    }
+
+    /// Whether compaction may remove the tombstones below `end`. The archive must have them first, and
+    /// must not be the only place that has older values: compaction cannot remove those.
+    #[must_use]
+    pub fn releases_tombstones(&self, log_start: Offset, end: Offset) -> bool {
+        self.manifest.is_none() || end <= self.extent.end && !self.may_be_only_copy(log_start)
+    }
+
+    pub(crate) fn write(&self, writer: &mut Writer) {
+        writer.u64(self.revision.0);
+        writer.option(self.manifest, |writer, (id, bytes)| {
+            id.write(writer);
+            writer.u32(bytes);
+        });
+        Extent::write(writer, &self.extent);
+        writer.u64(self.objects);
+        writer.u64(self.queues_revision);
+        writer.u64(self.evictable_end.0);
+        writer.flag(self.is_closing);
+        writer.option(self.adopted, |writer, (end, term)| {
+            writer.u64(end.0);
+            writer.u64(term.0);
+        });
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            revision: LogIndex(reader.u64()?),
+            manifest: reader.option(|reader| Ok((ObjectId::read(reader)?, reader.u32()?)))?,
+            extent: Extent::read(reader)?,
+            objects: reader.u64()?,
+            queues_revision: reader.u64()?,
+            evictable_end: Offset(reader.u64()?),
+            is_closing: reader.flag()?,
+            adopted: reader.option(|reader| Ok((Offset(reader.u64()?), Term(reader.u64()?))))?,
+        })
+    }
+}
