@@ -82,6 +82,9 @@ fn focus(canary: Canary) -> &'static str {
         | Canary::SetAsideBlocksKey
         | Canary::RedriveTrustsHeaders
         | Canary::MisplacedKeyAccepted => "--only-combined",
+        Canary::EvictsBeforeUpload | Canary::SweepNotFenced | Canary::DeletesBeforeManifest => {
+            "--only-tiering"
+        }
         _ => "",
     }
 }

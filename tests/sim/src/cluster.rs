@@ -21,6 +21,7 @@ use crate::network::HostNetwork;
 use crate::plan::Plan;
 use crate::replacing::Approval;
 use crate::surroundings::{self, SimClock};
+use crate::tiering::SimStore;
 use crate::trace::Trace;
 
 /// The data directory on each broker's disk.
@@ -127,9 +128,15 @@ pub(crate) struct Machine {
 impl Machine {
     /// Adds the machines of `plan` to `sim`, each with an empty disk. Only the initial brokers
     /// start running.
-    pub(crate) fn all(plan: &Plan, sim: &mut Sim<'_>, storms: &Storms, trace: &Trace) -> Vec<Self> {
+    pub(crate) fn all(
+        plan: &Plan,
+        sim: &mut Sim<'_>,
+        storms: &Storms,
+        store: &SimStore,
+        trace: &Trace,
+    ) -> Vec<Self> {
         let machines = plan.ids().map(|id| {
-            Self::new(plan, host(id), config(id, plan, host), sim, storms.clone(), trace)
+            Self::new(plan, host(id), config(id, plan, host), sim, storms.clone(), store, trace)
         });
         let mut machines: Vec<_> = machines.collect();
         let first = plan.brokers as usize;
@@ -144,6 +151,7 @@ impl Machine {
         config: Settings,
         sim: &mut Sim<'_>,
         storms: Storms,
+        store: &SimStore,
         trace: &Trace,
     ) -> Self {
         let id = config.broker().0;
@@ -154,7 +162,7 @@ impl Machine {
             flusher: SimFlusher::new(Dice::new(plan.seed, &name), plan.flush_ms_max),
             index: IndexStore::new(plan.seed, &name),
             clock: SimClock::default(),
-            network: HostNetwork::new(&name, trace.clone()),
+            network: HostNetwork::new(&name, trace.clone()).with_store(store.for_broker(id)),
             storms,
             is_there: true,
             runs: true,
@@ -295,6 +303,9 @@ pub(crate) fn config(id: u32, plan: &Plan, host: fn(u32) -> String) -> Settings 
     // Brokers use the journal always, only while several partitions are written, or never.
     settings.journal.partitions_min = (id + plan.brokers + plan.partitions) % 3;
     settings.mirror.sources_dir = Some(concat!(env!("CARGO_MANIFEST_DIR"), "/sources").into());
+    settings.remote.url = plan.tiering.then(|| "file:///simulated".to_owned());
+    settings.remote.delete_after = Span::ms(2_000);
+    settings.remote.offsets_every = Span::ms(5_000);
     if plan.kafka.is_some() || plan.mirror {
         settings.kafka.bind = Some(at("0.0.0.0", kafka::PORT));
         settings.security.insecure = true;

@@ -111,6 +111,8 @@ pub(crate) struct History {
     pub(crate) keys: Figures,
     /// What happened to the mirror.
     pub(crate) mirror: Figures,
+    /// What happened to the object store.
+    pub(crate) tiering: Figures,
     /// Cluster membership changes.
     pub(crate) changes: Changes,
     /// What the Kafka clients did.

@@ -13,6 +13,7 @@ use tidelog_broker::{Listener, ListenerName, Network};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
+use crate::tiering::SimStore;
 use crate::trace::{Digest, Trace};
 
 /// The network as one host sees it.
@@ -20,11 +21,17 @@ use crate::trace::{Digest, Trace};
 pub(crate) struct HostNetwork {
     host: Arc<str>,
     trace: Trace,
+    store: Option<SimStore>,
 }
 
 impl HostNetwork {
     pub(crate) fn new(host: &str, trace: Trace) -> Self {
-        Self { host: host.into(), trace }
+        Self { host: host.into(), trace, store: None }
+    }
+
+    /// Gives a broker its object store.
+    pub(crate) fn with_store(self, store: SimStore) -> Self {
+        Self { store: Some(store), ..self }
     }
 
     fn traced(&self, stream: TcpStream) -> io::Result<TracedStream> {
@@ -70,6 +77,10 @@ impl Network for HostNetwork {
             let network = self.clone();
             Ok(Box::new(HostListener { listener, network }) as Box<dyn Listener>)
         })
+    }
+
+    fn object_store(&self) -> Option<Arc<dyn tidelog_remote::Store>> {
+        Some(Arc::new(self.store.clone()?))
     }
 }
 

@@ -109,6 +109,8 @@ pub(crate) struct Plan {
     pub(crate) racks: bool,
     /// Whether a second cluster mirrors this one.
     pub(crate) mirror: bool,
+    /// Whether all topics are tiered.
+    pub(crate) tiering: bool,
     /// The maximum pause between a producer's rounds.
     pub(crate) pause_ms_max: u64,
     /// The interval between liveness probes of a peer.
@@ -160,6 +162,27 @@ impl Plan {
         self.mirror = true;
     }
 
+    /// Keeps the cluster and the faults, but runs only tiered topics: a light load of plain records, and
+    /// at most one other workload.
+    pub(crate) fn focus_on_tiering(&mut self) {
+        self.focus_on_queues();
+        self.tiering = true;
+        self.segment_bytes = self.segment_bytes.min(16 * 1024);
+        let chosen = Dice::new(self.seed, "tiered workload").within(0..8);
+        for (workload, number) in [
+            &mut self.trims,
+            &mut self.views,
+            &mut self.transactions,
+            &mut self.queues,
+            &mut self.keys,
+        ]
+        .into_iter()
+        .zip(0..)
+        {
+            *workload = number == chosen;
+        }
+    }
+
     /// The rack of the client `name`, which is that of one broker. It is empty without racks.
     pub(crate) fn rack_of_client(&self, name: &str) -> String {
         let broker = Dice::new(self.seed, name).within(1..u64::from(self.machines()) + 1);
@@ -208,6 +231,7 @@ impl Plan {
             has_only_combined: false,
             racks: Dice::new(seed, "racks").percent(40),
             mirror: Dice::new(seed, "mirror").percent(20),
+            tiering: Dice::new(seed, "tiering").percent(30),
             latency_ms_max: dice.pick(&[2, 5, 20]),
             flush_ms_max: dice.pick(&[1, 5, 20]),
             heal,

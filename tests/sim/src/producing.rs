@@ -117,6 +117,8 @@ impl Stage {
     pub(crate) fn look_up(&self, value: &str, partition: PartitionId) {
         self.history.lock().looked_up += 1;
         let found = durable::check(&self.disks_left(), partition, self.plan.replicas, value);
+        // The ack of a retry can arrive after the record was uploaded and evicted.
+        let found = found.or_else(|what| if self.store.holds(value) { Ok(()) } else { Err(what) });
         self.history.note("acks_are_durable_at_a_majority", found);
     }
 

@@ -19,6 +19,7 @@ use crate::mirroring::Standby;
 use crate::observer::Observer;
 use crate::plan::Plan;
 use crate::recovering::WorstDay;
+use crate::tiering::{self, SimStore};
 use crate::torn_tail_wait::TornTailWaits;
 use crate::trace::Trace;
 use crate::workload::Stage;
@@ -84,6 +85,8 @@ pub(crate) struct Report {
     keys: Figures,
     /// What happened to the mirror.
     mirror: Figures,
+    /// What happened to the object store.
+    tiering: Figures,
     /// The Raft groups in which a torn tail still blocked an election after healing.
     excused_waits: u64,
     /// The optional workloads and scenarios of the run.
@@ -115,6 +118,7 @@ impl Report {
         figures.add(self.queues.clone());
         figures.add(self.keys.clone());
         figures.add(self.mirror.clone());
+        figures.add(self.tiering.clone());
         // The report needs these figures even if no seed had Kafka clients.
         figures.count("Kafka records acked", 0);
         figures.count("Kafka records read", 0);
@@ -207,7 +211,8 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         .build();
     TornTailWaits::listen(history.clone(), plan.heal);
     let storms = Storms::default();
-    let mut machines = Machine::all(plan, &mut sim, &storms, trace);
+    let store = SimStore::new(plan, history, trace);
+    let mut machines = Machine::all(plan, &mut sim, &storms, &store, trace);
     let stage = Stage {
         plan: Arc::new(plan.clone()),
         history: history.clone(),
@@ -216,6 +221,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         trace: trace.clone(),
         open: Arc::default(),
         done: Arc::default(),
+        store,
     };
     add_clients(&stage, &mut sim);
     let mut injector = Injector::new(plan.faults.clone(), trace.clone());
@@ -233,6 +239,9 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
     let comes = held.is_ok() && worst_day.is_some();
     if let (Ok(()), Some(day)) = (&held, worst_day) {
         held = day.run(&mut sim, &mut machines, &stage).map_err(hung);
+    }
+    if held.is_ok() && tiering::loses_cluster(plan) {
+        held = tiering::lose_cluster(&mut sim, &mut machines, &stage).map_err(hung);
     }
     if let Err((invariant, what)) = held {
         stage.history.violated(invariant, what);
@@ -259,6 +268,7 @@ pub(crate) fn run(plan: &Plan, trace: &Trace, history: &Shared) -> Verdict {
         queues: history.queues.clone(),
         keys: history.keys.clone(),
         mirror: history.mirror.clone(),
+        tiering: history.tiering.clone(),
         has_only_keys: plan.has_only_keys,
         has_only_combined: plan.has_only_combined,
         excused_waits: history.torn_tail_waits.count(),
@@ -329,6 +339,9 @@ fn add_clients(stage: &Stage, sim: &mut Sim<'_>) {
         if stage.plan.combined {
             clients.spawn_local(stage.clone().run_combined());
         }
+        if stage.plan.tiering {
+            clients.spawn_local(stage.clone().watch_archives());
+        }
         if stage.plan.mirror {
             clients.spawn_local(stage.clone().run_mirror());
         }
@@ -351,7 +364,7 @@ fn run_load(
 ) -> Result<(), String> {
     let plan = &stage.plan;
     let mut healed = false;
-    let mut standby = plan.mirror.then(|| Standby::new(plan, sim, &stage.trace));
+    let mut standby = plan.mirror.then(|| Standby::new(stage, sim));
     loop {
         let now = sim.elapsed();
         observer.step(now);

@@ -24,6 +24,7 @@ use crate::history::{Ack, History, Place, Shared};
 use crate::network::HostNetwork;
 use crate::plan::Plan;
 use crate::surroundings;
+use crate::tiering::{self, SimStore};
 use crate::torn_tail_wait::Needs;
 use crate::trace::Trace;
 
@@ -72,6 +73,8 @@ pub(crate) struct Stage {
     pub(crate) open: Arc<AtomicBool>,
     /// The number of producers and group members that have finished.
     pub(crate) done: Arc<std::sync::atomic::AtomicU32>,
+    /// The object store.
+    pub(crate) store: SimStore,
 }
 
 /// The simulated time.
@@ -220,7 +223,7 @@ impl Stage {
 
     /// Creates a topic, retrying until it succeeds. `who` names the client in the trace.
     pub(crate) async fn create(&self, client: &Client, who: &str, new: NewTopic) {
-        let new = new.replication_factor(self.plan.replicas);
+        let new = tiering::configure(&self.plan, new).replication_factor(self.plan.replicas);
         loop {
             let created = client.admin().create_topics([new.clone()]).await;
             match created.map(|all| all.into_iter().next()) {

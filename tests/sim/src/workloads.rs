@@ -8,7 +8,7 @@ use crate::recovering::WorstDay;
 /// A name, with a function that tells whether a plan has the workload.
 type Workload = (&'static str, fn(&Plan) -> bool);
 
-const ALL: [Workload; 19] = [
+const ALL: [Workload; 21] = [
     ("Consumer groups", |plan| plan.groups),
     ("Compaction", |plan| plan.views),
     ("Trims", |plan| plan.trims),
@@ -22,6 +22,8 @@ const ALL: [Workload; 19] = [
     ("Kafka transactions", |plan| plan.transactions && plan.kafka.is_some()),
     ("Follower reads", |plan| plan.racks),
     ("Mirroring", |plan| plan.mirror),
+    ("Tiered storage", |plan| plan.tiering),
+    ("Restore of the cluster", crate::tiering::loses_cluster),
     ("Reassignment", |plan| plan.moves),
     ("Membership changes", |plan| plan.roster.is_some()),
     ("Replacement in place", |plan| plan.replacement.is_some()),

@@ -1,6 +1,7 @@
 //! The fuzz targets, grouped by crate.
 
 mod amqp;
+mod archive;
 mod auth;
 mod backup;
 mod batch;
@@ -36,6 +37,7 @@ pub static ALL: &[Target] = &[
     state::TRANSACTION_COMMAND,
     state::QUEUE_COMMAND,
     state::MODE_COMMAND,
+    archive::ARCHIVE,
     proto::MESSAGES,
     proto::FRAMING,
     proto::STATUS,

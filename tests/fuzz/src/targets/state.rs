@@ -11,7 +11,7 @@ use crate::engine::Target;
 
 /// The allocation limit. It is generous because a list of tiny encoded items is much larger in
 /// memory.
-const ALLOCATES: (usize, usize) = (16 * 1024, 512);
+pub(super) const ALLOCATES: (usize, usize) = (16 * 1024, 512);
 
 /// The directory with the pinned encodings of the state machines.
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/state/tests/golden/bytes");
@@ -113,7 +113,7 @@ pub(super) const MODE_COMMAND: Target = target!(
 );
 
 /// Decodes `input` and checks that the value survives a round trip.
-fn round<T: PartialEq + Debug>(
+pub(super) fn round<T: PartialEq + Debug>(
     input: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
     encode: impl Fn(&T) -> Vec<u8>,
@@ -132,7 +132,7 @@ fn machines() -> Vec<metadata::Machine> {
 
 /// The encodings in all golden files of `tidelog-state` whose names start with `prefix`. A new
 /// command or snapshot version thus becomes a sample as soon as a test pins its bytes.
-fn golden(prefix: &str) -> Vec<Vec<u8>> {
+pub(super) fn golden(prefix: &str) -> Vec<Vec<u8>> {
     let entries = fs::read_dir(GOLDEN).expect("the golden files are readable");
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let names: BTreeSet<String> = names.filter(|name| name.starts_with(prefix)).collect();

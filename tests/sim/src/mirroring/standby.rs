@@ -9,7 +9,7 @@ use crate::cluster::{self, Machine, REPLICAS, Storms};
 use crate::dice::{Dice, mix};
 use crate::faults::CLOCK_JUMP_MAX;
 use crate::plan::Plan;
-use crate::trace::Trace;
+
 use crate::workload::Stage;
 
 /// Three brokers, with one fault at a time until the plan's faults are healed.
@@ -39,9 +39,15 @@ pub(super) fn host(id: u32) -> String {
 }
 
 impl Standby {
-    pub(crate) fn new(primary: &Plan, sim: &mut Sim<'_>, trace: &Trace) -> Self {
-        let plan =
-            Plan { seed: mix(primary.seed), brokers: REPLICAS, roster: None, ..primary.clone() };
+    pub(crate) fn new(stage: &Stage, sim: &mut Sim<'_>) -> Self {
+        let primary = &*stage.plan;
+        let plan = Plan {
+            seed: mix(primary.seed),
+            brokers: REPLICAS,
+            roster: None,
+            tiering: false,
+            ..primary.clone()
+        };
         let machine = |id| {
             Machine::new(
                 &plan,
@@ -49,7 +55,8 @@ impl Standby {
                 cluster::config(id, &plan, host),
                 sim,
                 Storms::default(),
-                trace,
+                &stage.store,
+                &stage.trace,
             )
         };
         Self {
