@@ -449,6 +449,41 @@ tests:
         alertname: TidelogAuthenticationFailures
         exp_alerts: []
 
+  # An object store that is healthy at first, and then has every problem.
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_remote_overdue_seconds{job="tidelog",instance="a:8071"}'
+        values: "0 700x20"
+      - series: 'tidelog_remote_problems{job="tidelog",instance="a:8071"}'
+        values: "0 1x20"
+      - series: 'tidelog_remote_damaged_reads_total{job="tidelog",instance="a:8071"}'
+        values: "0 1x20"
+    alert_rule_test:
+      - {eval_time: 0m, alertname: TidelogUploadsOverdue, exp_alerts: []}
+      - eval_time: 8m
+        alertname: TidelogUploadsOverdue
+        exp_alerts:
+          - exp_labels: {severity: page, job: tidelog, instance: "a:8071"}
+            exp_annotations:
+              summary: "Uploads of a:8071 are more than 10 minutes late, so its disk fills and its backup ages"
+              act: "Run tidelog remote status, and look for an open transaction. See docs/tiering.md."
+      - {eval_time: 0m, alertname: TidelogObjectStoreFailing, exp_alerts: []}
+      - eval_time: 8m
+        alertname: TidelogObjectStoreFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071"}
+            exp_annotations:
+              summary: "a:8071 has a problem with the object store"
+              act: "Run tidelog remote status to see the cause. See docs/tiering.md."
+      - {eval_time: 0m, alertname: TidelogObjectDamaged, exp_alerts: []}
+      - eval_time: 8m
+        alertname: TidelogObjectDamaged
+        exp_alerts:
+          - exp_labels: {severity: page, job: tidelog, instance: "a:8071"}
+            exp_annotations:
+              summary: "a:8071 cannot read records because an object is missing or corrupt"
+              act: "Run tidelog remote check --read --repair. See docs/tiering.md."
+
   # A mirror that is healthy at first, and then has every problem.
   - interval: 1m
     input_series:

@@ -25,6 +25,18 @@ storage:
   # The default is the cluster's default class.
   className: ""
 
+# The object store for tiered topics and restores (docs/tiering.md). It adds up to 448 MiB of memory.
+remote:
+  # Such as s3://events/prod. Empty turns it off.
+  url: ""
+  # For a server other than the cloud's own.
+  endpoint: ""
+  region: ""
+  # A Secret with the credentials file under the key `credentials`. Brokers reload it.
+  credentialsSecret: ""
+  # Use the cloud identity of `serviceAccountName` instead.
+  workloadIdentity: false
+
 # A broker uses at most 4684 MiB with the default limits, plus 1 MiB per replica (docs/limits.md).
 resources:
   requests: {cpu: "1", memory: 6Gi}
@@ -114,6 +126,8 @@ podSecurityContext:
   fsGroup: 10001
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+# An existing ServiceAccount for the brokers.
+serviceAccountName: ""
 # Needed only if the brokers verify service account tokens (docs/access-control.md).
 automountServiceAccountToken: false
 # Added to the broker's container and its pod.

@@ -36,6 +36,14 @@
     {{- fail (printf "an ACL of %s needs produce, consume or operations" .principal) }}
   {{- end }}
 {{- end }}
+{{- with .Values.remote }}
+  {{- if and (not .url) (or .endpoint .region .credentialsSecret .workloadIdentity) }}
+    {{- fail "the values under remote have no effect without remote.url" }}
+  {{- end }}
+  {{- if and .url (not (hasPrefix "file:" .url)) (eq (empty .credentialsSecret) (empty .workloadIdentity)) }}
+    {{- fail "remote.url needs either remote.credentialsSecret or remote.workloadIdentity" }}
+  {{- end }}
+{{- end }}
 {{- if .Values.external.enabled }}{{ include "tidelog.checkExternal" . }}{{ end }}
 {{- end }}
 

@@ -41,6 +41,18 @@ A variable can refer only to those above it.
 - {name: {{ $prefix }}_PROXY_FROM, value: {{ join "," . | quote }}}
 {{- end }}
 {{- end }}
+{{- with .Values.remote }}
+{{- range $key, $value := pick . "url" "endpoint" "region" }}
+{{- if $value }}
+- {name: TIDELOG_REMOTE_{{ upper $key }}, value: {{ include "tidelog.literal" $value }}}
+{{- end }}
+{{- end }}
+{{- if .credentialsSecret }}
+- {name: TIDELOG_REMOTE_CREDENTIALS, value: /etc/tidelog/remote/credentials}
+{{- else if .workloadIdentity }}
+- {name: TIDELOG_REMOTE_CREDENTIALS, value: instance}
+{{- end }}
+{{- end }}
 # The preStop hook and `kubectl exec` connect to the pod's own broker, as User:CN=monitor.
 - {name: TIDELOG_BOOTSTRAP, value: "127.0.0.1:7071"}
 {{- if include "tidelog.secure" . }}

@@ -35,6 +35,9 @@ spec:
         {{- merge (dict "kubectl.kubernetes.io/default-container" "broker") .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       {{- include "tidelog.pod" . | nindent 6 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: {{ .Values.automountServiceAccountToken }}
       # Covers the preStop hook, --stop-timeout and the final fsync.
       terminationGracePeriodSeconds: {{ add .Values.stopWaitSeconds 60 }}
@@ -137,12 +140,19 @@ spec:
             - {name: own-keys, mountPath: /etc/tidelog/tls, readOnly: true}
             - {name: monitor, mountPath: /etc/tidelog/monitor, readOnly: true}
             {{- end }}
+            {{- if (.Values.remote).credentialsSecret }}
+            - {name: remote-credentials, mountPath: /etc/tidelog/remote, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - name: tmp
           emptyDir: {sizeLimit: 1Gi}
+        {{- with (.Values.remote).credentialsSecret }}
+        - name: remote-credentials
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
         {{- if $secure }}
         - name: own-keys
           emptyDir: {medium: Memory, sizeLimit: 16Mi}

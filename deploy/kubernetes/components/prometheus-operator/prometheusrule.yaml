@@ -107,6 +107,28 @@ spec:
             summary: "Mirror {{ $labels.mirror }} cannot copy all topics, offsets, schemas, users or queues"
             act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
 
+    - name: tidelog-tiering
+      rules:
+        - alert: TidelogUploadsOverdue
+          expr: max by (job, instance) (tidelog_remote_overdue_seconds) > 600
+          labels: {severity: page}
+          annotations:
+            summary: "Uploads of {{ $labels.instance }} are more than 10 minutes late, so its disk fills and its backup ages"
+            act: "Run tidelog remote status, and look for an open transaction. See docs/tiering.md."
+        - alert: TidelogObjectStoreFailing
+          expr: max by (job, instance) (tidelog_remote_problems) > 0
+          for: 5m
+          labels: {severity: ticket}
+          annotations:
+            summary: "{{ $labels.instance }} has a problem with the object store"
+            act: "Run tidelog remote status to see the cause. See docs/tiering.md."
+        - alert: TidelogObjectDamaged
+          expr: sum by (job, instance) (increase(tidelog_remote_damaged_reads_total[15m])) > 0
+          labels: {severity: page}
+          annotations:
+            summary: "{{ $labels.instance }} cannot read records because an object is missing or corrupt"
+            act: "Run tidelog remote check --read --repair. See docs/tiering.md."
+
     - name: tidelog-consumers
       rules:
         - alert: TidelogConsumerLag
