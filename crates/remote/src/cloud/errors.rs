@@ -59,7 +59,7 @@ pub(super) fn explain(action: &str, name: String, err: &object_store::Error) -> 
 
 /// Treats a range that starts beyond the object's end as empty.
 pub(super) fn empty_beyond_end<T: Default>(err: object_store::Error) -> object_store::Result<T> {
-    let text = err.to_string();
+    let text = format!("{err}: {}", root_cause(&err));
     let is_beyond = ["416 Range Not Satisfiable", "Wanted range starting at"]
         .iter()
         .any(|words| text.contains(words));
@@ -70,9 +70,11 @@ fn detail(err: &object_store::Error, text: &str) -> String {
     let element = |name| text.split_once(name)?.1.split(['<', '\n']).next();
     let detail = match element("<Code>") {
         Some(code) => format!("{code}: {}", element("<Message>").unwrap_or_default()),
-        None => std::iter::successors(err.source(), |err| (*err).source())
-            .last()
-            .map_or_else(|| text.to_owned(), ToString::to_string),
+        None => root_cause(err),
     };
     format!("{:.300}", detail.replace(char::is_control, " ").trim_end_matches([' ', ':']))
+}
+
+fn root_cause(err: &object_store::Error) -> String {
+    std::iter::successors(err.source(), |err| (*err).source()).last().unwrap_or(err).to_string()
 }
