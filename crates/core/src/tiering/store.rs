@@ -55,6 +55,8 @@ pub fn probe_remote(settings: &Settings) -> BoxFuture<'_, Result<(), String>> {
             Bucket::new(Arc::new(CloudStore::new(config).map_err(failed)?), ClusterId(0), 0);
         let folder = Folder::probes(bucket.cluster());
         let id = ObjectId::new(0, Term(0), getrandom::u64().map_err(failed)?);
+        // SeaweedFS would create a mistyped bucket on the first write.
+        bucket.list(&folder).await?;
         bucket.put(&folder.object(id), vec![Vec::new()]).await?;
         let read = async {
             let listed = bucket.ids(&folder).await?.into_iter().find(|(listed, _)| *listed == id);
