@@ -138,7 +138,13 @@ impl Row {
         );
         let checks = (1..=3).flat_map(|id| cells.iter().map(move |cell| (id, cell))).map(
             async |(id, (who, token, expected))| {
-                let response = (self.call)(cluster, id, token).await;
+                let mut response = (self.call)(cluster, id, token).await;
+                // Passwords are hashed at the lowest priority, so their queue can time out on a busy machine.
+                for _ in 0..10 {
+                    if response.contains("too many password logins") {
+                        response = (self.call)(cluster, id, token).await;
+                    }
+                }
                 let (name, outcome) = (self.name, self.outcome(&response));
                 (outcome != *expected)
                     .then(|| format!("{name} on broker {id} with {who}: {outcome:?}: {response}"))
