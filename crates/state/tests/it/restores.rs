@@ -62,7 +62,7 @@ fn a_restore_can_repeat_each_command_and_keeps_the_new_administrator() {
     let mut lost = tiered(FeatureLevel::TIERING);
     add_user(&mut lost, "shop");
     let mut cluster = Cluster::at(FeatureLevel::TIERING);
-    add_user(&mut cluster, "admin");
+    add_user(&mut cluster, "operator");
     for command in restore_cluster(&lost.0, 1) {
         cluster.apply(&command).unwrap();
         cluster.apply(&command).unwrap();
