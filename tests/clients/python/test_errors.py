@@ -41,6 +41,7 @@ UNKNOWN_GROUP = Case({"group_id": "missing"}, Code.NOT_FOUND, "GROUP_ID_NOT_FOUN
 UNKNOWN_TRANSACTIONAL_ID = Case(
     {"transactional_id": "missing"}, Code.NOT_FOUND, "TRANSACTIONAL_ID_NOT_FOUND"
 )
+NO_STORE = Case({}, Code.FAILED_PRECONDITION, "REMOTE_STORAGE_FAILED")
 UNKNOWN_MIRROR = Case({"name": "missing"}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND")
 UNKNOWN_QUEUE = Case({"queue": {"name": "missing"}}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND")
 UNKNOWN_SUBJECT = Case({"subject": "missing"}, Code.NOT_FOUND, "RESOURCE_NOT_FOUND")
@@ -132,6 +133,11 @@ CASES = {
     "MirrorService.VerifyMirror": UNKNOWN_MIRROR,
     "QueueBackupService.ExportQueue": UNKNOWN_QUEUE,
     "QueueBackupService.ImportQueue": invalid({}),
+    "RemoteService.DescribeRemote": unknown_topic({"topics": ["missing"]}),
+    "RemoteService.CheckRemote": NO_STORE,
+    "RemoteService.FlushRemote": NO_STORE,
+    "RemoteService.RestoreCluster": NO_STORE,
+    "RemoteService.RestoreTopic": NO_STORE,
     "QueueService.CreateQueue": Case(
         {"name": "a b"}, Code.INVALID_ARGUMENT, "INVALID_TOPIC_EXCEPTION"
     ),

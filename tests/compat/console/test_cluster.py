@@ -16,6 +16,7 @@ EMPTY_PAGES = {
     "/operations": "No partition is moving",
     "/operations/transactions": "No open transactions",
     "/operations/mirrors": "No mirrors",
+    "/operations/remote": "No tiered topics",
     "/operations/users": "No users",
     "/operations/acls": "No ACLs",
     "/nowhere": "there is nothing at this URL",

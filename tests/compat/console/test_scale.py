@@ -17,7 +17,7 @@ PAGES = """/ /topics /topics?q=topic-9 /topics/large /topics/large?from=600000 /
 /topics/large/produce /topics/large/trim?before=end /topics/large/delete /topics/huge
 /topics/huge/partitions/0/records/0 /groups /group?name=group-7 /group/reset?name=group-7&to=end
 /queues /queue?name=queue-7 /operations /operations/transactions /operations/users /operations/acls
-/operations/audit /operations/mirrors"""
+/operations/audit /operations/mirrors /operations/remote"""
 
 
 @pytest.mark.measure

@@ -44,6 +44,12 @@ class Installed:
     def axe(self) -> Path:
         return self._find("node/node_modules/axe-core/axe.min.js", "Node.js and npm")
 
+    def store(self, program: str) -> Path:
+        return self._find(f"stores/env/bin/{program}", "micromamba")
+
+    def azurite(self) -> Path:
+        return self._find("azurite/node_modules/.bin/azurite-blob", "Node.js and npm")
+
     def kcat(self) -> Command:
         if not (self._folder / "kcat").exists() and shutil.which("kcat"):
             return ["kcat"]

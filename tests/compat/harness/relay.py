@@ -1,6 +1,8 @@
-"""A TCP relay on loopback that can hold back all traffic."""
+"""A TCP relay on loopback that can hold back, delay and count traffic."""
 
 import socket
+import time
+from collections.abc import Callable
 from contextlib import suppress
 from threading import Event, Thread
 
@@ -15,6 +17,9 @@ class Relay:
         self._target = target
         self._server = socket.create_server(("127.0.0.1", free_port()))
         self.address = f"127.0.0.1:{self._server.getsockname()[1]}"
+        # Added to each exchange of a request and a response.
+        self.delay_s = 0.0
+        self.forwarded_bytes = 0
         self.is_open = Event()
         self.is_open.set()
         Thread(target=self._accept, daemon=True).start()
@@ -31,14 +36,23 @@ class Relay:
 
     def _serve(self, client: socket.socket) -> None:
         with suppress(OSError), client, connect(self._target) as server:
-            Thread(target=self._pump, args=(server, client), daemon=True).start()
-            self._pump(client, server)
+            requested = Event()
 
-    def _pump(self, source: socket.socket, sink: socket.socket) -> None:
+            def delay_response() -> None:
+                if self.delay_s and requested.is_set():
+                    requested.clear()
+                    time.sleep(self.delay_s)
+
+            Thread(target=self._pump, args=(server, client, delay_response), daemon=True).start()
+            self._pump(client, server, requested.set)
+
+    def _pump(self, source: socket.socket, sink: socket.socket, before: Callable[[], None]) -> None:
         with suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while data := source.recv(1 << 16):
+            while data := source.recv(1 << 20):
                 self.is_open.wait()
+                before()
+                self.forwarded_bytes += len(data)
                 sink.sendall(data)
         with suppress(OSError):
             sink.shutdown(socket.SHUT_RDWR)

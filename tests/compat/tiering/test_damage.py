@@ -1,0 +1,87 @@
+"""Missing, truncated and corrupt objects are named, and never served or skipped."""
+
+import pytest
+from confluent_kafka import KafkaError, TopicPartition
+from harness.processes import run, wait_until
+from harness.records import numbered
+
+pytestmark = pytest.mark.tidelog_only
+
+
+def damage(file, how):
+    data = bytearray(file.read_bytes())
+    match how:
+        case "missing":
+            file.unlink()
+        case "empty" | "truncated":
+            file.write_bytes(data[: 0 if how == "empty" else len(data) // 2])
+        case "flipped":
+            data[len(data) // 2] ^= 1
+            file.write_bytes(data)
+
+
+@pytest.mark.parametrize("how", ["missing", "empty", "truncated", "flipped"])
+def test_a_reader_stops_at_a_damaged_object(site, how):
+    topic = site.evicted_topic()
+    before, file = site.store.files(site.topic_id(topic), "data")[:2]
+    readable = int(before.name.split("-")[0])
+    intact = file.read_bytes()
+    damage(file, how)
+
+    read = run([*site.cli.command, "consume", topic, "--until", "end", "-f", "%o "], check=False)
+    assert read.returncode != 0 and file.name in read.stderr
+    assert list(map(int, read.stdout.split())) == list(range(readable))
+    consumer = site.rdkafka.consumer()
+    consumer.assign([TopicPartition(topic, 0, readable)])
+    assert (
+        wait_until(lambda: consumer.consume(1, 0.1), "an error")[0].error().code()
+        == KafkaError.INVALID_MSG
+    )
+    consumer.unassign()
+    assert file.name in site.cli.error("topic", "export", topic, "--to", f"{site.folder}/")
+    (problem,) = site.check(topic, "--read", "--repair")["problems"]
+    assert file.name in problem
+    wait_until(lambda: file.name in site.warnings(), "the warning")
+
+    file.write_bytes(intact)
+    wait_until(lambda: site.cli.succeeds("consume", topic, "--until", "end"), "a new download")
+    assert site.cli.consume(topic) == numbered(500)
+
+
+def test_a_missing_object_stops_eviction_until_it_is_uploaded_again(site):
+    topic = site.topic({"local.retention.bytes": "-2"})
+    site.fill(topic)
+    site.cli.run("remote", "flush", topic)
+    file = site.store.files(site.topic_id(topic), "data")[0]
+    file.unlink()
+    site.configure(topic, {"local.retention.bytes": 1})
+    assert site.wait_for_problem(topic, file.name)["local"]["start"] == 0
+    assert file.name in site.check(topic, "--repair")["repaired"][0]
+    site.wait_for_eviction(topic)
+    assert site.cli.consume(topic) == numbered(500)
+
+
+def test_a_lost_manifest_is_rebuilt_from_the_objects(site):
+    topic = site.evicted_topic()
+    for file in site.store.files(site.topic_id(topic), "manifests"):
+        file.unlink(missing_ok=True)
+    site.restart(*site.ids)
+    assert "manifests/" in site.cli.error("consume", topic, "--until", "end")
+    assert site.check(topic, "--repair")["problems"] == []
+    assert site.cli.consume(topic) == numbered(500)
+
+
+def test_a_broker_with_another_directory_evicts_nothing(new_site, directory, tmp_path):
+    with new_site(directory) as site:
+        config = site.folder / "broker3.toml"
+        config.write_text(config.read_text().replace(str(directory.folder), str(tmp_path)))
+        site.restart(3)
+        topic = site.topic()
+        site.cli.run("partition", "move", f"{topic}/0:1,2,3", "--wait", "1m", "-y")
+        wait_until(lambda: site.rdkafka.leader(topic) == 1, "the leader")
+        site.fill(topic)
+        site.wait_for_eviction(topic)
+        site.wait_for_problem(topic, "broker 3: eviction fails")
+        site.cli.run("partition", "move", f"{topic}/0:3,1,2", "--wait", "1m", "-y")
+        site.wait_for(topic, lambda it: it["local"]["start"] == 0)
+        assert site.cli.consume(topic) == numbered(500)

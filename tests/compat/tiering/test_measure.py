@@ -1,0 +1,147 @@
+"""The figures in docs/tiering.md."""
+
+import statistics
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from harness.processes import run
+from harness.relay import Relay
+
+from .sites import DOWNLOADED, Tiered
+from .stores import Seaweed
+
+pytestmark = [pytest.mark.measure, pytest.mark.tidelog_only]
+
+MIB = 1 << 20
+LARGE = {"segment.bytes": 32 * MIB, "local.retention.bytes": 1, "remote.upload.interval.ms": 5_000}
+
+
+class Relayed(Tiered):
+    """The brokers reach each other through relays."""
+
+    def __enter__(self):
+        self.relays = {broker: Relay(it) for broker, it in self.listeners["internal"].items()}
+        return super().__enter__()
+
+    def _settings(self, broker):
+        text = super()._settings(broker)
+        for other, relay in self.relays.items():
+            text = text.replace(f"@{self.listeners['internal'][other]}", f"@{relay.address}")
+        return f'{text}listener.internal.advertised = "{self.relays[broker].address}"\n'
+
+
+def produce(site, topic, mib):
+    run(
+        [*site.cli.command, "bench", "produce", "--topic", topic, "--records", mib * 1024],
+        timeout=900,
+    )
+
+
+def archive(site, topic, mib):
+    produce(site, topic, mib)
+    site.cli.run("remote", "flush", topic)
+    return site.wait_for(topic, lambda it: it["local_bytes"] <= 100 * MIB)
+
+
+def seconds(action):
+    started = time.monotonic()
+    action()
+    return time.monotonic() - started
+
+
+def test_replays_with_50_ms_per_request(new_store, new_site, report):
+    with new_store(Seaweed) as store, new_site(store, size=1) as site:
+        local, remote = site.rdkafka.create_topic(), site.topic(LARGE)
+        produce(site, local, 2048)
+        archive(site, remote, 2048)
+        store.relay.delay_s = 0.05
+        replay = lambda topic: seconds(lambda: site.cli.run("bench", "consume", "--topic", topic))
+        for _ in range(3):
+            here = replay(local)
+            cpu = store.process.cpu_seconds() + time.process_time()
+            there = replay(remote)
+            cpu = store.process.cpu_seconds() + time.process_time() - cpu
+            report(
+                f"local {2048 / here:.0f} MiB/s, remote {2048 / there:.0f} MiB/s: {here / there:.2f}; the store and the relay took {cpu / there:.1f} cores"
+            )
+
+        def replay_part(number):
+            offsets = range(number * 10_000, (number + 1) * 10_000)
+            read = site.cli.run(
+                "consume", remote, "--from", offsets.start, "--until", offsets.stop, "-f", "%o "
+            )
+            assert read.split() == list(map(str, offsets))
+
+        site.restart(1)
+        peak = 0
+        with ThreadPoolExecutor(200) as pool:
+            replays = [pool.submit(replay_part, number) for number in range(200)]
+            while not all(it.done() for it in replays):
+                peak = max(peak, site.metric("tidelog_remote_cache_bytes"))
+                time.sleep(0.1)
+        assert [it.exception() for it in replays] == [None] * 200
+        share = site.metric(DOWNLOADED) / (200 * 10_000 * 1024)
+        report(
+            f"200 replays: downloaded {share:.2f} times their values, cache at most {peak / MIB:.0f} MiB"
+        )
+
+
+def test_the_traffic_of_a_move(directory, new_site, report):
+    with new_site(directory, kind=Relayed) as site:
+        topic = site.topic(LARGE | {"local.retention.bytes": 64 * MIB})
+        site.cli.run("topic", "set-replication-factor", topic, 1, "-y", "--wait", "1m")
+        status = archive(site, topic, 2048 + 64)
+        sent = lambda: sum(relay.forwarded_bytes for relay in site.relays.values())
+        before = sent()
+        site.cli.run(
+            "partition",
+            "move",
+            f"{topic}/0:{site.rdkafka.leader(topic) % 3 + 1}",
+            "--wait",
+            "100s",
+            "-y",
+        )
+        report(
+            f"{status['remote_bytes'] // MIB} MiB remote, {status['local_bytes'] // MIB} MiB local: the move sent {(sent() - before) // MIB} MiB"
+        )
+        assert site.cli.consume(topic, "-n", 1)[0].offset == 0
+
+
+def test_a_broker_with_ten_times_the_remote_data(directory, new_site, report):
+    with new_site(directory, size=1) as site:
+        topic = site.topic(LARGE | {"segment.bytes": MIB})
+
+        def restart():
+            site.brokers[1].stop()
+            site.start(1)
+            elapsed = seconds(lambda: site.cli.run("consume", topic, "-n", 1, "-f", "%o"))
+            return elapsed, site.metric("process_resident_memory_bytes")
+
+        for mib in (200, 1800):
+            # One client, because a checkpoint also has the recent producers.
+            run(
+                [
+                    *site.cli.command,
+                    "bench",
+                    "produce",
+                    "--topic",
+                    topic,
+                    "--records",
+                    mib * 1024,
+                    "--clients",
+                    1,
+                    "--rate",
+                    20_000,
+                ],
+                timeout=900,
+            )
+            site.cli.run("remote", "flush")
+            status = site.wait_for(topic, lambda it: it["local_bytes"] <= 4 * MIB)
+            elapsed, memory = map(
+                statistics.median, zip(*(restart() for _ in range(7)), strict=True)
+            )
+            report(
+                f"{status['remote_bytes'] // MIB} MiB in {status['objects']} objects: first read {elapsed:.2f} s after the start, "
+                f"{memory / MIB:.1f} MiB resident, checkpoint {max(site.file_sizes(topic, 1, '.start'))} bytes"
+            )
