@@ -138,7 +138,7 @@ fn the_formats_of_every_release_have_a_sample() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_now_is_among_them() {
     // With one coordinator, one snapshot holds all groups.
-    let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"12KiB\"\n\
+    let quick = "[storage]\nclean_every = \"200ms\"\ncommands_segment = \"14KiB\"\n\
                  [groups]\ncoordinators = 1\n";
     let mut stage = Stage::with(1, |setup| setup.settings = quick.parse().unwrap()).await;
     let source = mirrors::Source::start().await;
@@ -254,13 +254,19 @@ async fn write(
 async fn snapshots(stage: &Stage) {
     let data = stage.cluster.broker(1).data_dir();
     let [_, last_group] = kafka::groups(kafka::IN_SNAPSHOT);
-    until("there are snapshots", async || {
-        for to in ["start", "end"] {
-            ask(stage, &["group", "seek", "readers", "--to", to, "--yes"], b"");
+    // Each log stops at its own snapshot, which leaves a whole segment for the later entries.
+    until("the metadata has a snapshot", async || {
+        for _ in 0..2 {
             ask(stage, &["topic", "config", "orders", "--set", "retention.ms=-1"], b"");
         }
         in_snapshot(data, "/metadata/", kafka::IN_SNAPSHOT)
-            && in_snapshot(data, "/00000000-0000-0000-0000-000000000001-", &last_group)
+    })
+    .await;
+    until("the coordinator has a snapshot", async || {
+        for to in ["start", "end"] {
+            ask(stage, &["group", "seek", "readers", "--to", to, "--yes"], b"");
+        }
+        in_snapshot(data, "/00000000-0000-0000-0000-000000000001-", &last_group)
     })
     .await;
 }
