@@ -19,10 +19,10 @@ SERVERS = [Seaweed, *(pytest.param(it, marks=pytest.mark.slow) for it in (Garage
 LOCAL_BYTES = 4 * SEGMENT_BYTES
 
 
-def evicted_transactions(site):
+def evicted_transactions(site, codecs=CODECS):
     """Returns a topic of over 20 times its local limit, and its records before they were uploaded."""
     topic = site.rdkafka.create_topic(config={"segment.bytes": str(SEGMENT_BYTES)})
-    for codec in CODECS:
+    for codec in codecs:
         site.rdkafka.produce(topic, varied(), compression_type=codec)
     producer = site.rdkafka.producer(transactional_id=unique("id"), batch_num_messages=20)
     producer.init_transactions(TIMEOUT_S)
@@ -34,7 +34,7 @@ def evicted_transactions(site):
             producer.produce(topic, it.value, it.key, timestamp=later_ms + 10 * it.offset)
         producer.flush(TIMEOUT_S)
         (producer.commit_transaction if turn % 3 else producer.abort_transaction)(TIMEOUT_S)
-    records = site.rdkafka.consume(topic, len(CODECS) * len(varied()) + 14 * 300)
+    records = site.rdkafka.consume(topic, len(codecs) * len(varied()) + 14 * 300)
 
     site.configure(topic, TIERED | {"local.retention.bytes": LOCAL_BYTES})
     assert site.wait_for_eviction(topic, 5_000)["remote_bytes"] > 20 * LOCAL_BYTES
@@ -46,7 +46,8 @@ def evicted_transactions(site):
 
 @pytest.fixture(scope="module")
 def history(site):
-    return evicted_transactions(site)
+    # KafkaJS has no other codecs.
+    return evicted_transactions(site, ["none", "gzip"])
 
 
 def doctor(site):
