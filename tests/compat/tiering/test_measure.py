@@ -5,7 +5,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness.processes import run
+from harness.processes import TIMEOUT_S, run
 from harness.relay import Relay
 
 from .sites import DOWNLOADED, Tiered
@@ -31,9 +31,9 @@ class Relayed(Tiered):
         return f'{text}listener.internal.advertised = "{self.relays[broker].address}"\n'
 
 
-def produce(site, topic, mib):
+def produce(site, topic, mib, *flags):
     run(
-        [*site.cli.command, "bench", "produce", "--topic", topic, "--records", mib * 1024],
+        [*site.cli.command, "bench", "produce", "--topic", topic, "--records", mib * 1024, *flags],
         timeout=900,
     )
 
@@ -108,40 +108,31 @@ def test_the_traffic_of_a_move(directory, new_site, report):
         assert site.cli.consume(topic, "-n", 1)[0].offset == 0
 
 
+def restart(site):
+    """Returns the time until an evicted record is read, and the broker's memory then."""
+    site.brokers[1].stop()
+    site.start(1)
+    started = time.monotonic()
+    # `wait_until` pauses for too long.
+    while not site.cli.succeeds("consume", "events", "-n", 1, "-f", "%o"):
+        assert time.monotonic() < started + TIMEOUT_S
+    return time.monotonic() - started, site.metric("process_resident_memory_bytes")
+
+
 def test_a_broker_with_ten_times_the_remote_data(directory, new_site, report):
-    with new_site(directory, size=1) as site:
-        topic = site.topic(LARGE | {"segment.bytes": MIB})
-
-        def restart():
-            site.brokers[1].stop()
-            site.start(1)
-            elapsed = seconds(lambda: site.cli.run("consume", topic, "-n", 1, "-f", "%o"))
-            return elapsed, site.metric("process_resident_memory_bytes")
-
-        for mib in (200, 1800):
-            # One client, because a checkpoint also has the recent producers.
-            run(
-                [
-                    *site.cli.command,
-                    "bench",
-                    "produce",
-                    "--topic",
-                    topic,
-                    "--records",
-                    mib * 1024,
-                    "--clients",
-                    1,
-                    "--rate",
-                    20_000,
-                ],
-                timeout=900,
-            )
+    """Each broker sees one producer, because a checkpoint also lists the recent producers."""
+    with new_site(directory, size=1) as small, new_site(directory, size=1) as large:
+        for site, mib in [(small, 200), (large, 2000)]:
+            site.topic(LARGE | {"segment.bytes": MIB}, name="events")
+            produce(site, "events", mib, "--clients", 1, "--rate", 20_000)
             site.cli.run("remote", "flush")
-            status = site.wait_for(topic, lambda it: it["local_bytes"] <= 4 * MIB)
-            elapsed, memory = map(
-                statistics.median, zip(*(restart() for _ in range(7)), strict=True)
-            )
+            site.wait_for("events", lambda it: it["local_bytes"] <= 4 * MIB)
+        rounds = [{site: restart(site) for site in (small, large)} for _ in range(15)]
+        for site in (small, large):
+            elapsed, memory = (statistics.median(it[site][n] for it in rounds) for n in (0, 1))
+            status = site.status("events")
             report(
-                f"{status['remote_bytes'] // MIB} MiB in {status['objects']} objects: first read {elapsed:.2f} s after the start, "
-                f"{memory / MIB:.1f} MiB resident, checkpoint {max(site.file_sizes(topic, 1, '.start'))} bytes"
+                f"{status['remote_bytes'] // MIB} MiB in {status['objects']} objects: "
+                f"first read after {elapsed:.2f} s, {memory / MIB:.1f} MiB resident, "
+                f"checkpoint {max(site.file_sizes('events', 1, '.start'))} bytes"
             )
