@@ -38,7 +38,8 @@ fn assert_repeats(seed: u64) -> usize {
     assert!(one == two, "seed {seed} did not repeat itself, first at line {shown:?}");
     assert!(one.lines().count() >= LINES_MIN, "{} lines", one.lines().count());
     // `--seeds` runs each seed with `--brief`. A violation that it finds must also show in a full trace.
-    let is_event = |line: &&str| !matches!(line.split_whitespace().nth(1), Some("net" | "disk"));
+    let is_event =
+        |line: &&str| !matches!(line.split_whitespace().nth(1), Some("net" | "disk" | "store"));
     assert!(one.lines().filter(is_event).eq(brief.lines()), "seed {seed} differs with --brief");
     one.matches(" net Drop ").count()
 }
