@@ -56,7 +56,9 @@ def test_replays_with_50_ms_per_request(new_store, new_site, report):
         produce(site, local, 2048)
         archive(site, remote, 2048)
         store.relay.delay_s = 0.05
-        replay = lambda topic: seconds(lambda: site.cli.run("bench", "consume", "--topic", topic))
+        replay = lambda topic: seconds(
+            lambda: site.cli.run("bench", "consume", "--topic", topic, "--clients", 1)
+        )
         for _ in range(3):
             here = replay(local)
             cpu = store.process.cpu_seconds() + time.process_time()
