@@ -70,10 +70,13 @@ def test_replays_with_50_ms_per_request(new_store, new_site, report):
 
         def replay_part(number):
             offsets = range(number * 10_000, (number + 1) * 10_000)
-            read = site.cli.run(
-                "consume", remote, "--from", offsets.start, "--until", offsets.stop, "-f", "%o "
-            )
-            assert read.split() == list(map(str, offsets))
+            flags = ["--from", offsets.start, "--until", offsets.stop, "-f", "%o "]
+            # While 200 processes start, a first connection can exceed the command's 500 ms.
+            for _ in range(20):
+                read = run([*site.cli.command, "consume", remote, *flags], check=False)
+                if "no broker responded" not in read.stderr:
+                    break
+            assert read.stdout.split() == list(map(str, offsets)), read.stderr
 
         site.restart(1)
         peak = 0
