@@ -186,7 +186,7 @@ impl Bucket {
         Ok(payloads)
     }
 
-    async fn bytes(&self, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
+    pub(crate) async fn bytes(&self, name: &str, range: Range<u64>) -> Result<Bytes, Error> {
         let size = range.end.saturating_sub(range.start);
         if !(frame::TRAILER_BYTES..=FRAME_BYTES_MAX).contains(&size) {
             return Err(Error::corrupt(name, format_args!("a frame cannot have {size} bytes")));

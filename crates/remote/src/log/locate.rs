@@ -23,8 +23,12 @@ pub(super) struct Location {
 
 impl Location {
     pub(super) fn download(&self, bucket: &Arc<Bucket>) -> Download {
-        let (name, start) = &self.key;
-        bucket.download(name, *start..start + self.extent.bytes)
+        bucket.download(&self.key.0, self.range())
+    }
+
+    /// The block's bytes in its object.
+    pub(super) const fn range(&self) -> Range<u64> {
+        self.key.1..self.key.1 + self.extent.bytes
     }
 }
 

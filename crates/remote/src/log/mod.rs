@@ -5,6 +5,7 @@
 //! read once, drop it, and try again later.
 
 mod locate;
+mod prefetch;
 mod retention;
 
 use std::sync::atomic::Ordering;
@@ -21,8 +22,6 @@ use tracing::{error, warn};
 use self::locate::Location;
 use crate::{Block, Bucket, Error};
 
-/// The most blocks that are downloaded ahead of one reader.
-const PREFETCH_BLOCKS_MAX: usize = 64;
 /// How long a failed read is reported, and how often the same failure is logged.
 const PROBLEM_TIME: Duration = Duration::from_secs(60);
 
@@ -120,33 +119,6 @@ impl RemoteLog {
         let payload =
             self.bucket.blocks.get(&at.key, at.extent.bytes, || at.download(&self.bucket)).await?;
         Ok((at, payload))
-    }
-
-    /// Downloads half as many blocks ahead as the reader has behind it, so that a reader who stops
-    /// wastes little.
-    async fn prefetch(
-        self: Arc<Self>,
-        archive: Archive,
-        mut offsets: std::ops::Range<Offset>,
-        run: usize,
-    ) {
-        let mut runs = (run + 1..).take((run / 2 + 1).min(PREFETCH_BLOCKS_MAX));
-        // The reader gets any error when it arrives at the block.
-        while !offsets.is_empty()
-            && let Ok(blocks) = self.blocks_from(&archive, offsets.start).await
-        {
-            for at in blocks {
-                let Some(run) = runs.next().filter(|_| !offsets.is_empty()) else { return };
-                if !self
-                    .bucket
-                    .blocks
-                    .prefetch(at.key.clone(), at.extent.bytes, run, || at.download(&self.bucket))
-                {
-                    return;
-                }
-                offsets.start = at.extent.end;
-            }
-        }
     }
 
     /// Logs and remembers a failure.

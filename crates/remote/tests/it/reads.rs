@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use tidelog_remote::{Access, Block, Bucket, Error, MemoryStore, ObjectBuilder, RemoteLog};
+use tidelog_remote::{
+    Access, Block, Bucket, Error, MemoryStore, ObjectBuilder, RemoteLog, Request,
+};
 use tidelog_state::archive::{Archive, Manifest, ObjectId, PartitionBackup};
 use tidelog_state::metadata::ClusterId;
 use tidelog_types::batch::{SharedBatch, gap_batches};
@@ -180,4 +182,31 @@ fn a_read_gets_only_the_aborted_transactions_that_overlap_it() {
     }
     let read = Block::decode(block.encode().into(), Offset(4), 1).unwrap();
     assert_eq!(Vec::from_iter(read.aborted.iter().map(|aborted| aborted.first)), [Offset(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_replay_downloads_several_blocks_per_request_and_each_once() {
+    let uploaded = Uploaded::new(200, 5).await;
+    let bucket = uploaded.bucket(1 << 20);
+    uploaded.replay(&RemoteLog::new(Arc::clone(&bucket), GROUP), 0..3_000).await.unwrap();
+    let counters = bucket.counters();
+    let requests = counters.requests[Request::Get as usize].load(Ordering::Relaxed);
+    assert!(requests < 150, "{requests} requests for 600 blocks");
+    let stored: usize = uploaded.store.objects().values().map(|object| object.len()).sum();
+    assert!(counters.downloaded_bytes.load(Ordering::Relaxed) <= stored as u64);
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_within_a_prefetched_span_fails_only_its_own_block() {
+    let uploaded = Uploaded::new(200, 5).await;
+    let objects = uploaded.store.objects().clone();
+    let (name, object) = objects.iter().find(|(name, _)| name.contains("/data/")).unwrap();
+    let mut bytes = object.to_vec();
+    bytes[uploaded.archive.extent.bytes as usize / 600 * 100 + 20] ^= 1;
+    uploaded.store.objects().insert(name.clone(), bytes.into());
+    let log = uploaded.log();
+    let error = uploaded.replay(&log, 0..1_000).await.unwrap_err();
+    assert!(error.is_damage() && error.to_string().contains(name), "{error}");
+    uploaded.replay(&log, 480..500).await.unwrap();
+    uploaded.replay(&log, 505..1_000).await.unwrap();
 }
