@@ -70,10 +70,11 @@ impl Reserved {
         writer: Writer,
         deadline: Instant,
     ) -> Result<Self, Error> {
-        let find = if matches!(writer, Writer::Mirror(_)) { serving_or_restoring } else { serving };
+        let is_restore = matches!(writer, Writer::Mirror(RESTORE_REVISION));
+        let find = if is_restore { serving_or_restoring } else { serving };
         let Serving { replica, term } = find(&cluster, group, Need::Leader)?;
         let mut topic_rules = replica.batch_rules();
-        if !matches!(writer, Writer::Mirror(RESTORE_REVISION)) {
+        if !is_restore {
             check_mode(&replica, topic_rules.mode_revision)?;
         }
         let (base_offset, is_broker, is_transactional) = match writer {

@@ -1,4 +1,4 @@
-//! Deletes the objects of deleted topics, once those can no longer be restored.
+//! Deletes the objects of a deleted topic, once the topic can no longer be restored.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

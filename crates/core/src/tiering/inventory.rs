@@ -62,7 +62,7 @@ pub(super) fn unreferenced<'a>(
     .boxed()
 }
 
-/// The topic itself, and those that it was restored from.
+/// The topic itself, and each earlier topic that it was restored from.
 pub(super) fn origins(cx: &Context, partition: &Partition) -> Vec<Origin> {
     let topic = partition.group().topic;
     [&[cx.bucket.origin(topic)], cx.cluster.machine().tiering().ancestors(topic)].concat()

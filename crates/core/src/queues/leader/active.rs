@@ -107,9 +107,7 @@ impl ActiveQueue {
 
     /// Drops what is known about the records above the cursor, because it may no longer hold.
     pub(super) fn forget_unread(&mut self) {
-        let waits_for_store = self.records.waits_for_store;
         self.records = Records::new(&self.backlog);
-        self.records.waits_for_store = waits_for_store;
         self.head = None;
         self.tally = Tally::default();
     }
@@ -141,10 +139,7 @@ impl ActiveQueue {
         {
             return drop(reply.send(Err(crate::cluster::rejected(refusal))));
         }
-        self.records.waits_for_store = matches!(
-            operation,
-            Operation::Revive(_) | Operation::Export(_) | Operation::Restore(_)
-        );
+
         let body = match operation {
             Operation::Lease(lease) => {
                 return self.request_lease(cx, lease, reply, responses).await;
@@ -185,7 +180,7 @@ impl ActiveQueue {
             Operation::Restore(checkpoint) => done(self.restore(cx, &checkpoint).await),
             Operation::AppendUnique(_) => unreachable!("`execute` passes this to the gate"),
         };
-        self.records.waits_for_store = false;
+
         let queue = self.backlog.queue().id;
         responses.push(Response { queue, reply, body, needs_quorum: !is_heartbeat });
     }

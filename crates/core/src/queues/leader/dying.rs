@@ -18,6 +18,7 @@ use tracing::warn;
 use super::Context;
 use super::active::ActiveQueue;
 use super::dead_letters::{Letter, Letters, Written};
+use super::records::IfRemote;
 use crate::Error;
 use crate::queues::{QueueId, digest};
 
@@ -212,7 +213,8 @@ impl ActiveQueue {
             let trusts = canary!(RedriveTrustsHeaders);
             let is_dead = (self.backlog.has_dead_lettered(offset) || trusts)
                 && offset >= cx.partition.watermarks().progress.log_start;
-            let record = if is_dead { self.records.get(cx, offset).await? } else { None };
+            let record =
+                if is_dead { self.records.get_or(cx, offset, IfRemote::Wait).await? } else { None };
             let record = record.filter(|record| {
                 let own = record.decode().ok().map(|record| digest(&record));
                 let has_entry = self.backlog.table().entries.contains_key(&offset);

@@ -11,6 +11,7 @@ use tidelog_types::{Offset, Timestamp};
 
 use super::Context;
 use super::active::ActiveQueue;
+use super::records::IfRemote;
 use super::records::Next;
 use crate::partition::resolve;
 use crate::queues::{Queue, Start};
@@ -134,7 +135,7 @@ impl ActiveQueue {
     ) -> Result<Offset, Error> {
         let (mut next, skipped_end) = (start, self.backlog.table().history.start.end);
         while next < skipped_end && unfinished.len() < ENTRIES_PER_QUEUE_MAX {
-            next = match self.records.next(cx, next).await? {
+            next = match self.records.next_or(cx, next, IfRemote::Wait).await? {
                 Next::Record(record) if record.info.offset >= skipped_end => skipped_end,
                 Next::Record(record) => {
                     let (table, offset) = (self.backlog.table(), record.info.offset);
@@ -169,7 +170,8 @@ impl ActiveQueue {
         let now = cx.core.now();
         let mut unfinished = Vec::new();
         for saved in checkpoint.unfinished {
-            let record = self.records.get(cx, locate(saved.offset).await?).await?;
+            let record =
+                self.records.get_or(cx, locate(saved.offset).await?, IfRemote::Wait).await?;
             if let Some(mut info) = record.map(|record| record.info) {
                 info.timestamp = now;
                 info.due = saved.due_time_ms.map(Timestamp);

@@ -36,8 +36,6 @@ pub(super) struct Records {
     used_at: Instant,
     /// The end of the readable log when a read last found nothing.
     exhausted_at: Option<Offset>,
-    /// Whether a read waits for the object store. Only the operations that cannot resume halfway do.
-    pub(super) waits_for_store: bool,
 }
 
 /// The records of consecutive batches.
@@ -49,6 +47,15 @@ struct Chunk {
     /// The offsets of markers and aborted records.
     blanks: Vec<Range<Offset>>,
     memory: Reservation,
+}
+
+/// What a read does about records that are only in the object store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfRemote {
+    /// Starts the download and fails, so that the dispatcher keeps settling leases.
+    Fail,
+    /// Waits, for an operation that cannot resume halfway.
+    Wait,
 }
 
 /// What follows an offset.
@@ -69,17 +76,26 @@ impl Records {
             chunks: VecDeque::new(),
             used_at: Instant::now(),
             exhausted_at: None,
-            waits_for_store: false,
         }
     }
 
     /// Finds the first record at or after `offset`.
     pub(super) async fn next(&mut self, cx: &Context, offset: Offset) -> Result<Next, Error> {
+        self.next_or(cx, offset, IfRemote::Fail).await
+    }
+
+    /// Like [`Records::next`], with a choice for evicted records.
+    pub(super) async fn next_or(
+        &mut self,
+        cx: &Context,
+        offset: Offset,
+        if_remote: IfRemote,
+    ) -> Result<Next, Error> {
         let cached =
             self.chunks.iter().position(|chunk| (chunk.start..chunk.end).contains(&offset));
         let chunk = match cached.and_then(|index| self.chunks.remove(index)) {
             Some(chunk) => chunk,
-            None => match self.read(cx, offset).await? {
+            None => match self.read(cx, offset, if_remote).await? {
                 Some(chunk) => chunk,
                 None => return Ok(Next::End),
             },
@@ -100,7 +116,17 @@ impl Records {
         cx: &Context,
         offset: Offset,
     ) -> Result<Option<Stored>, Error> {
-        match self.next(cx, offset).await? {
+        self.get_or(cx, offset, IfRemote::Fail).await
+    }
+
+    /// Like [`Records::get`], with a choice for evicted records.
+    pub(super) async fn get_or(
+        &mut self,
+        cx: &Context,
+        offset: Offset,
+        if_remote: IfRemote,
+    ) -> Result<Option<Stored>, Error> {
+        match self.next_or(cx, offset, if_remote).await? {
             Next::Record(record) => Ok(Some(record).filter(|record| record.info.offset == offset)),
             Next::GapUntil(_) => Ok(None),
             Next::End => Err(not_on_disk(offset)),
@@ -141,7 +167,12 @@ impl Records {
         self.chunks.truncate(1 + sizes.take_while(|sum| *sum <= room).count());
     }
 
-    async fn read(&mut self, cx: &Context, start: Offset) -> Result<Option<Chunk>, Error> {
+    async fn read(
+        &mut self,
+        cx: &Context,
+        start: Offset,
+        if_remote: IfRemote,
+    ) -> Result<Option<Chunk>, Error> {
         let isolation =
             if self.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
         let mut reader = LogReader::new(cx.partition.clone(), isolation);
@@ -151,8 +182,7 @@ impl Records {
         if start >= reader.end(&view) {
             return Ok(None);
         }
-        if !self.waits_for_store && cx.partition.download(start).is_some() {
-            // The dispatcher must keep settling leases meanwhile.
+        if if_remote == IfRemote::Fail && cx.partition.download(start).is_some() {
             let message = format!("offset {start} is being downloaded from the object store");
             return Err(Error::new(ErrorCode::OffsetNotAvailable, message));
         }

@@ -64,7 +64,7 @@ impl Leader<'_> {
         Ok(())
     }
 
-    /// The data objects of `rows`, without those on damaged pages.
+    /// The data objects of `rows`. Damaged pages are skipped.
     async fn readable_rows(&self, rows: Vec<Row>) -> Result<Vec<Row>, StoreError> {
         let read = |row| async move {
             Ok(damage(self.cx.bucket.data_rows(self.group().partition, row).await)?
