@@ -1,5 +1,6 @@
 """Options and fixtures. README.md describes the suite."""
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -10,6 +11,11 @@ from harness.clusters import Cluster, Kafka, Tidelog
 from harness.installed import Installed
 from harness.rdkafka import Rdkafka, unique
 from harness.tools import write_scripts
+
+# Keeps boto3 away from the developer's AWS profile and from the instance metadata service.
+os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+os.environ["AWS_CONFIG_FILE"] = os.environ["AWS_SHARED_CREDENTIALS_FILE"] = os.devnull
+os.environ.pop("AWS_PROFILE", None)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -1,7 +1,6 @@
 """boto3 clients that can reach only a broker on loopback, and operations on one queue."""
 
 import json
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -15,11 +14,6 @@ from harness.processes import wait_until
 from harness.rdkafka import unique
 
 Message = dict[str, Any]
-
-# Keeps boto3 away from the developer's AWS profile and from the instance metadata service.
-os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-os.environ["AWS_CONFIG_FILE"] = os.environ["AWS_SHARED_CREDENTIALS_FILE"] = os.devnull
-os.environ.pop("AWS_PROFILE", None)
 
 
 def connect(address: str, login: Login | None = None) -> Any:

@@ -2,7 +2,6 @@
 
 import base64
 import hmac
-import os
 import shutil
 from contextlib import suppress
 from email.utils import formatdate
@@ -17,11 +16,6 @@ from harness.relay import Relay
 BUCKET = "events"
 KEY_ID = "GK" + "0" * 24
 SECRET = "a" * 64
-
-# Keeps boto3 away from the developer's AWS profile and from the instance metadata service.
-os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
-os.environ["AWS_CONFIG_FILE"] = os.environ["AWS_SHARED_CREDENTIALS_FILE"] = os.devnull
-os.environ.pop("AWS_PROFILE", None)
 
 
 class Directory:
