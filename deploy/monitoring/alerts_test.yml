@@ -39,7 +39,7 @@ tests:
           - exp_labels: {severity: ticket, job: tidelog}
             exp_annotations:
               summary: "The loss of one rack would stop 3 Raft groups"
-              act: "Run tidelog cluster health to see which. See docs/racks.md."
+              act: "Run tidelog cluster health to see which. See docs/networks.md."
 
   # Retention deletes records before a group has read them.
   - interval: 1m

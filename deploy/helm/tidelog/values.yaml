@@ -101,7 +101,7 @@ users: []
 # transactionalIds, cluster, prefix and host. With `deny: true`, it is `tidelog acl deny`.
 # - {principal: billing, consume: [orders], groups: [billing]}
 acls: []
-# As in docs/topics-as-files.md. A config that a listed topic omits is reset to its default.
+# As in docs/cluster-files.md. A config that a listed topic omits is reset to its default.
 # - {name: orders, partitions: 6, replicationFactor: 3, configs: {retention.ms: 7d}}
 topics: []
 
@@ -128,7 +128,7 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 # An existing ServiceAccount for the brokers.
 serviceAccountName: ""
-# Needed only if the brokers verify service account tokens (docs/access-control.md).
+# Needed only if the brokers verify service account tokens (docs/security.md).
 automountServiceAccountToken: false
 # Added to the broker's container and its pod.
 extraEnv: []

@@ -140,8 +140,10 @@ class Mirror:
 
 
 def code_blocks(page, replacements):
-    """The code on a page of the manual, with real addresses and paths."""
+    """The code on a page of the manual, from the heading after # on, with real addresses and paths."""
+    page, _, heading = page.partition("#")
     text = (Path(__file__).parents[3] / "docs" / page).read_text()
+    text = text[text.index(f"# {heading}") :]
     for example, actual in replacements.items():
         text = text.replace(example, str(actual))
     return re.findall(r"^```\w+\n(.*?)^```", text, re.MULTILINE | re.DOTALL)

@@ -1,4 +1,4 @@
-"""Follows docs/second-site.md, with the file and the commands on that page."""
+"""Follows docs/mirrors.md, with the file and the commands on that page."""
 
 import shlex
 from contextlib import closing
@@ -30,7 +30,7 @@ def sites(pytestconfig, tmp_path_factory, tmp_path):
                 "east-ca.pem": source.client.ca.cert,
                 "mirror.password": tmp_path / "mirror.password",
             }
-            (target.folder / f"{name}.toml").write_text(code_blocks("second-site.md", real)[1])
+            (target.folder / f"{name}.toml").write_text(code_blocks("mirrors.md#A second site", real)[1])
             shell(
                 tmp_path,
                 east.binary,
@@ -41,7 +41,7 @@ def sites(pytestconfig, tmp_path_factory, tmp_path):
 
 def test_the_page_fails_over_and_back(sites, tmp_path):
     east, west = sites
-    users, _, create, fail_over, rejoin, swap = code_blocks("second-site.md", {})
+    users, _, create, fail_over, rejoin, swap = code_blocks("mirrors.md#A second site", {})
     follow = lambda block: shell(tmp_path, east.binary, block)
     names = lambda site: {it["name"] for it in site.cli.query("user", "list")}
     shop, revoked, revoked_later = (

@@ -1,4 +1,4 @@
-"""Runs the commands in docs/tiering.md and docs/disaster-recovery.md."""
+"""Runs the commands in docs/tiering.md and docs/backup.md."""
 
 import pytest
 from harness.processes import wait_until
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.tidelog_only
 
 def test_the_pages_tier_a_topic_and_restore_it(new_site, directory, tmp_path):
     _, turn_on, check = code_blocks("tiering.md", {})
-    cluster, topic = code_blocks("disaster-recovery.md", {"s3://events/prod": directory.url})
+    cluster, topic = code_blocks("backup.md#Disaster recovery", {"s3://events/prod": directory.url})
     follow = lambda site, block: shell(
         tmp_path, site.binary, block, TIDELOG_BOOTSTRAP=site.cli.bootstrap
     )

@@ -1,4 +1,4 @@
-//! The list of decoders in `docs/fuzzing.md`, compared with the code.
+//! The list of decoders in `tests/fuzz/decoders.md`, compared with the code.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -49,7 +49,7 @@ fn every_decoder_is_in_the_list_and_every_target_is_used() {
     wrong.extend(unused.map(|name| format!("nothing says what {name} is for")));
     let bare = known.iter().filter(|name| tidelog_fuzz::corpus::inputs(name).is_empty());
     wrong.extend(bare.map(|name| format!("{name} has no corpus")));
-    assert!(wrong.is_empty(), "docs/fuzzing.md:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "tests/fuzz/decoders.md:\n{}", wrong.join("\n"));
 }
 
 fn root() -> PathBuf {
@@ -97,7 +97,7 @@ fn sources(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn page() -> String {
-    fs::read_to_string(root().join("docs/fuzzing.md")).unwrap()
+    fs::read_to_string(root().join("tests/fuzz/decoders.md")).unwrap()
 }
 
 /// The documented functions and how the fuzzer reaches them, by file.

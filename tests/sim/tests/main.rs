@@ -1,4 +1,4 @@
-//! Tests of the simulator binary, and of the faults in `docs/faults.md`, which need the same build
+//! Tests of the simulator binary, and of the faults in `docs/testing.md`, which need the same build
 //! flags.
 
 #![cfg(tokio_unstable)]

@@ -150,7 +150,7 @@ keys! {
     "data_dir": PathBuf = data_dir, required;
     "The directory for all of this broker's data, relative to the working directory. The broker refuses to start on another broker's directory."
     "rack": Option<String> = rack;
-    "The broker's rack or availability zone. A partition's replicas are spread across [racks](racks.md). If this is unset or wrong, one rack may hold all replicas."
+    "The broker's rack or availability zone. A partition's replicas are spread across [racks](networks.md#racks). If this is unset or wrong, one rack may hold all replicas."
     "initial_brokers": Vec<InitialBroker> = initial_brokers;
     "The ids and internal addresses of the 1, 3 or 5 brokers that form a new cluster. The list must be the same on all of them, and a broker with a different list is rejected. It never changes: a broker whose id is not listed joins through these brokers. Set this, `seeds` or both."
     "seeds": Vec<HostPort> = seeds;
@@ -186,7 +186,7 @@ keys! {
     "listener.internal.advertised": Option<HostPort> = listener.internal.advertised;
     "The address that other brokers connect to. Defaults to this broker's address in `initial_brokers`, or else to `bind`. If it is wrong, the broker drops out of all its Raft groups."
     "listener.internal.tls.mode": TlsMode = tls.internal.mode;
-    "Whether brokers use mutual TLS with each other. `accept` and `prefer` both allow incoming plaintext, but only `prefer` connects with TLS. [Change a running cluster](securing-a-cluster.md) one step at a time, or its brokers cannot reach each other."
+    "Whether brokers use mutual TLS with each other. `accept` and `prefer` both allow incoming plaintext, but only `prefer` connects with TLS. [Change a running cluster](security.md#securing-a-running-cluster) one step at a time, or its brokers cannot reach each other."
     "listener.internal.tls.cert": Option<PathBuf> = tls.internal.cert;
     "The PEM file with this broker's certificate, which must name it as `tidelog://CLUSTER/broker/ID`. A broker without `broker_id` takes that id."
     "listener.internal.tls.key": Option<PathBuf> = tls.internal.key;
@@ -284,7 +284,7 @@ keys! {
     "listener.registry.tls.client_auth": ClientAuth = registry.tls.client_auth;
     "Overrides `tls.client_auth` for the registry listener."
     "security.authorization": AuthorizationMode = security.authorization;
-    "With `off`, every client is anonymous and may do everything. With `enforce`, clients must authenticate and may do only what an [ACL](access-control.md) allows. `warn` is the step between: it checks the credentials that clients present, and records what `enforce` would deny."
+    "With `off`, every client is anonymous and may do everything. With `enforce`, clients must authenticate and may do only what an [ACL](security.md#access-control) allows. `warn` is the step between: it checks the credentials that clients present, and records what `enforce` would deny."
     "security.admin_token_sha256": Vec<TokenHash> = security.admin_token_sha256;
     "The SHA-256 hashes of the tokens that authenticate as `User:admin`, who may do everything. These tokens work before the cluster has formed and without a metadata quorum. List two to replace one without downtime."
     "security.admins": Vec<String> = security.admins;
@@ -378,7 +378,7 @@ keys! {
     "transactions.timeout_max": Span = transactions.timeout_max in "1s" to "7d";
     "The longest transaction timeout that a producer may ask for, like Kafka's `transaction.max.timeout.ms`. If a producer disappears, its open transaction holds back read-committed consumers for up to its timeout."
     "replicas.respread_after": Span = respread.after in "0ms" to "365d";
-    "How long the same brokers must have been live before the controller moves replicas of partitions that [depend on one rack](racks.md). 0 disables this, which keeps a manual assignment within one rack. Use the same value on all brokers."
+    "How long the same brokers must have been live before the controller moves replicas of partitions that [depend on one rack](networks.md#racks). 0 disables this, which keeps a manual assignment within one rack. Use the same value on all brokers."
     "replicas.auto_replace": bool = replacement.is_automatic;
     "Whether the controller [replaces a broker](runbook.md#a-disk-is-wiped-or-not-mounted) that returns with an empty data directory at the same address, without an operator's approval. It does so only while every Raft group of that broker has a quorum without it. Leave it off if a disk can fail to mount. Use the same value on all brokers."
     "raft.bootstrap_wait": Option<Span> = replacement.bootstrap_wait in "0ms" to "10m";

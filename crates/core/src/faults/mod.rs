@@ -1,5 +1,5 @@
 //! Injects disk faults into a running broker. This module is compiled only with `--cfg
-//! tidelog_faults`, never into a release. See `docs/faults.md`.
+//! tidelog_faults`, never into a release. See `docs/testing.md`.
 
 mod disk;
 mod target;

@@ -1,5 +1,5 @@
 //! The invariants, each in a file named after it. Labels such as P1 refer to
-//! `docs/guarantees.md`, and H4 to `docs/hazards.md`.
+//! `docs/guarantees.md`, and H4 to `docs/testing.md`.
 //!
 //! Invariants about the outcome of a single call are checked at the call site instead:
 //! `sends_fail_by_time_alone`, `nothing_corrupt_is_served`, `everything_is_readable`,

@@ -1,4 +1,4 @@
-//! The audit log: JSON events in the topic `__audit`. `docs/access-control.md` has their format.
+//! The audit log: JSON events in the topic `__audit`. `docs/security.md` has their format.
 //!
 //! A request only adds its event to a bounded queue, and `audit_writer` empties it into the topic.
 //! So auditing never delays a request, and works without a quorum for as long as the queue has

@@ -6,7 +6,7 @@ use super::{Kind, Row, amqp, console, grpc, kafka, registry, routes, sqs};
 
 const HEAD: &str = "# Permissions
 
-This page lists the [ACLs](access-control.md#acls) that each call needs when `security.authorization` is `enforce`. It is generated from a test that makes every call on every broker.
+This page lists the [ACLs](security.md#acls) that each call needs when `security.authorization` is `enforce`. It is generated from a test that makes every call on every broker.
 
 | Caller | gRPC | Kafka |
 |---|---|---|
