@@ -66,6 +66,8 @@ impl FeatureLevel {
     pub const MIRRORING: Self = Self(18);
     /// Topics may keep their records in an object store, and be restored from it.
     pub const TIERING: Self = Self(19);
+    /// Topics may be protected from deletion.
+    pub const DELETION_PROTECTION: Self = Self(20);
 
     /// The feature that this level enables, or `None` if this build does not know the level.
     #[must_use]
@@ -95,7 +97,7 @@ pub struct Feature {
 
 /// All levels that this build knows, without gaps. To add a feature, append it here and make its
 /// code check the cluster's level in the metadata.
-pub const FEATURES: [Feature; 19] = [
+pub const FEATURES: [Feature; 20] = [
     Feature {
         level: FeatureLevel::FIRST,
         name: "base",
@@ -190,6 +192,11 @@ pub const FEATURES: [Feature; 19] = [
         level: FeatureLevel::TIERING,
         name: "tiering",
         allows: "tiered storage, and restoring from it",
+    },
+    Feature {
+        level: FeatureLevel::DELETION_PROTECTION,
+        name: "deletion-protection",
+        allows: "topics that cannot be deleted",
     },
 ];
 

@@ -24,6 +24,7 @@ use super::leaders::LEADER_RACKS;
 use super::queues::QUEUE_PROTECTION;
 use super::tiering::policy;
 
+pub(super) const DELETION_PROTECTION: &str = "deletion.protection";
 pub(super) const TIMESTAMP_AFTER_MAX_MS: &str = "message.timestamp.after.max.ms";
 pub(super) const TIMESTAMP_BEFORE_MAX_MS: &str = "message.timestamp.before.max.ms";
 
@@ -133,6 +134,10 @@ static SPECS: &[ConfigSpec] = &[
     // Clients retry an append for up to 30 s, so the window cannot be much shorter.
     for_keys(DEDUP_WINDOW_MS, Rule::number(DEDUP_WINDOW_MS_DEFAULT, 60_000..=604_800_000, "ms")),
     unchanged(ConfigKey::DeleteRetentionMs),
+    ConfigSpec {
+        since: Some(FeatureLevel::DELETION_PROTECTION),
+        ..enforced(DELETION_PROTECTION, Rule::Flag { default: false })
+    },
     unchanged(ConfigKey::Durability),
     stored("errors.deadletterqueue.group.enable", Rule::Flag { default: false }),
     stored("file.delete.delay.ms", Rule::number(60_000, 0..=LONG_MAX, "ms")),
@@ -169,7 +174,6 @@ static SPECS: &[ConfigSpec] = &[
     enforced(policy::COPY_DISABLE, Rule::Flag { default: false }),
     enforced(policy::DELETE_ON_DISABLE, Rule::Flag { default: false }),
     enforced(policy::ENABLE, Rule::Flag { default: false }),
-    // Any negative size means no limit.
     ConfigSpec {
         since: Some(FeatureLevel::TIERING),
         ..enforced(
@@ -177,6 +181,7 @@ static SPECS: &[ConfigSpec] = &[
             Rule::number(policy::UPLOAD_INTERVAL_MS_DEFAULT, 100..=86_400_000, "ms"),
         )
     },
+    // Any negative size means no limit.
     with_range(ConfigKey::RetentionBytes, i64::MIN..=LONG_MAX),
     with_range(ConfigKey::RetentionMs, 0..=LONG_MAX),
     with_range(ConfigKey::SegmentBytes, 14..=INT_MAX),

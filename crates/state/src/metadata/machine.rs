@@ -318,7 +318,9 @@ impl Machine {
             Command::RenewBroker { broker, token } => self.renew(*broker, *token, changes),
             Command::JoinBroker { token } => self.join(*token, changes),
             Command::CreateTopic { .. } => self.create_topic(command, append_time, changes),
-            Command::DeleteTopic { topic } => self.delete_topic(*topic, append_time, changes),
+            Command::DeleteTopic { topic } => self
+                .check_deletable(*topic)
+                .and_then(|()| self.delete_topic(*topic, append_time, changes)),
             Command::ChangeTiering { change } => self.change_tiering(change, append_time, changes),
             Command::SetConfigs { scope, changes: wanted } => {
                 self.refuse_configs_during_restore(*scope)?;

@@ -8,6 +8,7 @@ use tidelog_types::{
 };
 
 use super::config_overrides::Catalog;
+use super::config_spec::DELETION_PROTECTION;
 use super::machine::unknown_topic;
 use super::{
     Broker, Change, Command, ConfigOverrides, Machine, Outcome, PARTITIONS_MAX,
@@ -336,4 +337,17 @@ pub(super) fn internal_topic(id: TopicId) -> Rejection {
 
 fn invalid_id(id: TopicId, problem: &str) -> Rejection {
     Rejection::new(ErrorCode::InvalidRequest, format!("topic id {id} {problem}"))
+}
+
+impl Machine {
+    /// Rejects the deletion of a topic that has `deletion.protection`.
+    pub(super) fn check_deletable(&self, id: TopicId) -> Result<(), Rejection> {
+        let is_protected =
+            |topic: &&Topic| topic.configs.further_text(DELETION_PROTECTION) == Some("true");
+        let Some(Topic { name, .. }) = self.topic(id).filter(is_protected) else { return Ok(()) };
+        let message = format!(
+            "topic {name} is protected from deletion: first set {DELETION_PROTECTION}=false"
+        );
+        Err(Rejection::new(ErrorCode::PolicyViolation, message))
+    }
 }

@@ -134,7 +134,7 @@ fn a_snapshot_has_the_new_version_only_while_a_config_needs_it() {
 
 #[test]
 fn every_config_can_be_set_to_its_default() {
-    let mut machine = with_topic(FeatureLevel::TIERING);
+    let mut machine = with_topic(FeatureLevel::DELETION_PROTECTION);
     for spec in ConfigSpec::all() {
         apply(&mut machine, &set(TOPIC, spec.name(), Some(&spec.default_value()))).unwrap();
         assert_eq!(effective(&machine, spec.name()), (spec.default_value(), ConfigSource::Topic));
@@ -269,4 +269,16 @@ fn the_encodings_are_stable() {
     let encoded = commands.map(|command| hex(&command.encode()));
     check("bytes/metadata_commands_assigned_v1.hex", &encoded.join("\n"));
     check("bytes/metadata_snapshot_v5.hex", &hex(&machine.encode()));
+}
+
+#[test]
+fn deletion_protection_needs_its_level_and_holds_until_it_is_turned_off() {
+    let protect = |value| set(TOPIC, "deletion.protection", Some(value));
+    assert!(apply(&mut with_topic(FeatureLevel::TIERING), &protect("true")).is_err());
+    let mut machine = with_topic(FeatureLevel::DELETION_PROTECTION);
+    let delete = Command::DeleteTopic { topic: ORDERS };
+    apply(&mut machine, &protect("true")).unwrap();
+    assert_eq!(apply(&mut machine, &delete).unwrap_err().code, ErrorCode::PolicyViolation);
+    apply(&mut machine, &protect("false")).unwrap();
+    apply(&mut machine, &delete).unwrap();
 }

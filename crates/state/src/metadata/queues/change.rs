@@ -19,7 +19,8 @@ pub enum QueueChange {
     Create(Box<Queue>, Option<NewQueueTopic>),
     /// Replaces a queue's settings.
     Configure(QueueId, Box<QueueSettings>),
-    /// Deletes a queue. It also deletes a topic that the queue owns, unless another queue uses it.
+    /// Deletes a queue. It also deletes a topic that the queue owns, unless another queue uses it
+    /// or it has `deletion.protection`.
     Delete(QueueId),
     /// Creates an exchange without bindings. It does nothing if the name is taken.
     CreateExchange(QualifiedName, Exchange),
@@ -161,7 +162,10 @@ impl Machine {
     ) -> Result<(), Rejection> {
         let Some(queue) = self.queues.get(id).cloned() else { return Ok(()) };
         self.note_use(&queue);
-        if queue.owns_topic && self.queues.on_topic(queue.topic).count() == 1 {
+        if queue.owns_topic
+            && self.queues.on_topic(queue.topic).count() == 1
+            && self.check_deletable(queue.topic).is_ok()
+        {
             self.delete_topic(queue.topic, now, changes)?;
         }
         self.queues_mut().remove(id);

@@ -89,6 +89,14 @@ impl QueueTables {
         from.take_while(move |(name, _)| *name.namespace == *namespace)
     }
 
+    /// The stored exchanges from `first` on, sorted by namespace and name.
+    pub fn exchanges_from(
+        &self,
+        first: QualifiedName,
+    ) -> impl Iterator<Item = (&QualifiedName, &Arc<Exchange>)> {
+        self.exchanges.range(first..)
+    }
+
     /// Whether a Kafka share group with this id has a queue.
     #[must_use]
     pub fn has_share_group(&self, id: &str) -> bool {
