@@ -3,8 +3,10 @@
 mod compare;
 mod defaults;
 mod logical;
+mod logical_text;
 mod parse;
 mod read;
+mod write;
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,6 +14,7 @@ pub(crate) use compare::compare;
 use logical::Logical;
 pub(crate) use parse::{Parsed, parse};
 pub(crate) use read::read;
+pub(crate) use write::write;
 
 use crate::error::quote;
 
@@ -78,7 +81,8 @@ struct Field {
     name: String,
     aliases: Vec<String>,
     type_id: TypeId,
-    has_default: bool,
+    /// The default value as JSON.
+    default: Option<String>,
 }
 
 impl Type {

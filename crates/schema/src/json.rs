@@ -93,7 +93,7 @@ impl Number {
         (quotient - quotient.round()).abs() <= 2.0 * f64::EPSILON * quotient.abs()
     }
 
-    fn to_f64(self) -> f64 {
+    pub(crate) fn to_f64(self) -> f64 {
         match self {
             Self::Integer(value) => value as f64,
             Self::Float(value) => value,

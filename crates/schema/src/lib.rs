@@ -28,6 +28,7 @@
 mod avro;
 mod comparison;
 mod diff;
+mod encoder;
 mod error;
 mod json;
 mod json_schema;
@@ -38,6 +39,7 @@ mod schema;
 
 pub use comparison::Incompatibility;
 pub use diff::{DiffLine, diff};
+pub use encoder::Encoder;
 pub use error::{InvalidPayload, InvalidSchema};
 pub use limits::DEPTH_MAX;
 pub use schema::{Dependency, Schema};

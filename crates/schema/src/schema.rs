@@ -29,13 +29,13 @@ impl Dependency {
 pub struct Schema {
     text: String,
     normalized: String,
-    model: Model,
+    pub(crate) model: Model,
     /// Why the schema may not be registered as a new version.
     flaw: Option<InvalidSchema>,
 }
 
 #[derive(Debug)]
-enum Model {
+pub(crate) enum Model {
     Avro(avro::Model),
     Json(json_schema::Model),
     Protobuf(protobuf::Model),
@@ -62,9 +62,14 @@ impl Schema {
                 Ok(Self { text: json::compact(text), normalized, model: Model::Json(model), flaw })
             }
             SchemaFormat::Protobuf => {
-                let protobuf::Parsed { model, text, normalized } =
+                let protobuf::Parsed { model, text, normalized, .. } =
                     protobuf::parse(text, dependencies)?;
-                Ok(Self { text, normalized, model: Model::Protobuf(model), flaw: None })
+                // Only a line feed ends a comment, so the first one would hide the rest of the file.
+                let has_cr_line_ends = text.contains('\r') && !text.trim_end().contains('\n');
+                let flaw = has_cr_line_ends.then(|| {
+                    InvalidSchema::new("the schema has CR line endings: convert them to LF")
+                });
+                Ok(Self { text, normalized, model: Model::Protobuf(model), flaw })
             }
             _ => Err(InvalidSchema::new(format!("schema type {format} is not supported"))),
         }

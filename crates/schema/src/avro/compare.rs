@@ -117,7 +117,7 @@ impl<'a> Rules<'a> {
             let written = names.find_map(|name| writer.types_by_name.get(name));
             check.at(&field.name, |check| match written {
                 Some(&written) => self.types(check, field.type_id, written),
-                None if field.has_default => {}
+                None if field.default.is_some() => {}
                 None => {
                     let advice = check.advice("give the field a default", "keep the field");
                     check.fail("READER_FIELD_MISSING_DEFAULT_VALUE", |r, w| {

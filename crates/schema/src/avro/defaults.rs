@@ -70,7 +70,7 @@ impl Walk<'_> {
             (Type::Record(_, record), Json::Object(_)) => {
                 record.fields.iter().all(|field| match value.get(&field.name) {
                     Some(member) => self.matches(field.type_id, member),
-                    None => self.spend(1) && field.has_default,
+                    None => self.spend(1) && field.default.is_some(),
                 })
             }
             (Type::Union(branches), _) => {

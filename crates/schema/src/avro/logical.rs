@@ -10,7 +10,7 @@ use crate::json::{Json, Number};
 use crate::limits::{DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX};
 use crate::reader::Reader;
 
-const SECONDS_PER_DAY: i64 = 86_400;
+pub(super) const SECONDS_PER_DAY: i64 = 86_400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Logical {
@@ -160,13 +160,17 @@ impl Unit {
         }
     }
 
-    /// Splits a number of units into seconds and nanoseconds.
-    fn split(self, count: i64) -> (i64, i32) {
-        let per_second = match self {
+    pub(super) const fn per_second(self) -> i64 {
+        match self {
             Self::Millis => 1_000,
             Self::Micros => 1_000_000,
             Self::Nanos => 1_000_000_000,
-        };
+        }
+    }
+
+    /// Splits a number of units into seconds and nanoseconds.
+    fn split(self, count: i64) -> (i64, i32) {
+        let per_second = self.per_second();
         let nanos = count.rem_euclid(per_second) * (1_000_000_000 / per_second);
         (count.div_euclid(per_second), nanos as i32)
     }

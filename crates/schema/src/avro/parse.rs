@@ -146,13 +146,13 @@ impl Parser {
             self.field.get_or_insert_with(|| name.clone());
         })?;
         let default = json.get("default").map(Json::canonical);
-        let has_default = default.is_some();
-        self.defaults.extend(default.map(|text| FieldDefault {
+
+        self.defaults.extend(default.clone().map(|text| FieldDefault {
             field: name.clone(),
             type_id,
             text,
         }));
-        Ok(Field { name, aliases: aliases(json)?, type_id, has_default })
+        Ok(Field { name, aliases: aliases(json)?, type_id, default })
     }
 
     fn add(&mut self, parsed: Type) -> Result<TypeId> {

@@ -15,7 +15,7 @@ pub(crate) fn parse(text: &str, depth_max: usize) -> Result<Json<'_>, String> {
         None => Ok(value),
         Some(_) => Err("unexpected text after the value".into()),
     });
-    value.map_err(|cause| format!("invalid JSON at byte {}: {cause}", parser.position))
+    value.map_err(|cause| parser.explain(&cause))
 }
 
 struct Parser<'a> {
@@ -25,6 +25,18 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
+    /// Adds the current position to the cause of an error.
+    fn explain(&self, cause: &str) -> String {
+        let before = self.text.as_bytes().get(..self.position).unwrap_or_default();
+        let is_trailing_comma = before.trim_ascii_end().ends_with(b",")
+            && matches!(self.rest().first(), Some(b'}' | b']'));
+        let cause = if is_trailing_comma { "remove the trailing comma" } else { cause };
+        match before.split(|byte| *byte == b'\n').count() {
+            1 => format!("invalid JSON at byte {}: {cause}", self.position),
+            line => format!("invalid JSON in line {line}: {cause}"),
+        }
+    }
+
     fn value(&mut self, depth: usize) -> Result<Json<'a>, String> {
         match self.peek_token() {
             Some(b'[' | b'{') if depth == self.depth_max => {

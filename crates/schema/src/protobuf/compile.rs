@@ -26,6 +26,7 @@ pub(crate) struct Parsed {
     pub(crate) model: Model,
     pub(crate) text: String,
     pub(crate) normalized: String,
+    pub(crate) file: FileDescriptor,
 }
 
 pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<Parsed> {
@@ -49,7 +50,7 @@ fn compile(text: &str, dependencies: &[Dependency]) -> Result<Parsed> {
     let file = add_source(&mut pool, ROOT, &text)?;
     let descriptor = Descriptor::decode(&pool, &file.encode_to_vec())?;
     let normalized = print(&descriptor)?;
-    Ok(Parsed { model: Model::new(&file, descriptor.encode()), text, normalized })
+    Ok(Parsed { model: Model::new(&file, descriptor.encode()), text, normalized, file })
 }
 
 fn descriptor_to_source(dependencies: &DescriptorPool, base64: &str) -> Result<String> {

@@ -5,6 +5,7 @@
 mod avro;
 mod diff;
 mod dynamic_references;
+mod encode;
 mod json_schema;
 mod limits;
 mod logical_types;

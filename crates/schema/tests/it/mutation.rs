@@ -1,7 +1,7 @@
 //! Mutated schemas and payloads never cause a panic. `MUTATIONS` sets the number of rounds.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use tidelog_schema::Schema;
+use tidelog_schema::{Encoder, Schema};
 use tidelog_types::schema::{Compatibility, SchemaFormat};
 
 use crate::{avro, parse, protobuf};
@@ -40,6 +40,7 @@ impl Random {
 fn run(format: SchemaFormat, seed: &[u8], to_text: fn(&[u8]) -> String, payload: &[u8]) {
     let rounds = std::env::var("MUTATIONS").map_or(200, |it| it.parse().unwrap());
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
+    mutate_json(format, &to_text(seed), payload, rounds);
     let original = parse(format, &to_text(seed));
     original.validate(payload).unwrap();
     for _ in 0..rounds {
@@ -55,6 +56,19 @@ fn run(format: SchemaFormat, seed: &[u8], to_text: fn(&[u8]) -> String, payload:
             }
             // This is how a panic in the Protobuf libraries is reported.
             Err(error) => assert!(!error.to_string().contains("compiler failed"), "{text}"),
+        }
+    }
+}
+
+/// Whatever the encoder accepts must decode again.
+fn mutate_json(format: SchemaFormat, text: &str, payload: &[u8], rounds: usize) {
+    let schema = parse(format, text);
+    let encoder = Encoder::new(format, text, &[], None).unwrap();
+    let json = schema.decode(payload).map_or(payload.to_vec(), String::into_bytes);
+    let mut random = Random(7);
+    for _ in 0..rounds {
+        if let Ok(encoded) = encoder.encode(&random.mutate(&json)) {
+            schema.decode(&encoded).unwrap();
         }
     }
 }
