@@ -15,6 +15,7 @@ use crate::activity::Activity;
 use crate::audit_writer;
 use crate::auth::Authorizer;
 use crate::bootstrap::handshake::Handshake;
+use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::cluster::Phase;
 use crate::config::{AuthorizationMode, Config, KafkaConfig, Settings};
@@ -74,6 +75,7 @@ pub struct Core {
     pub(crate) schemas: Arc<ParsedSchemas>,
     /// The samples for the console.
     pub(crate) activity: Activity,
+    pub(crate) clients: Arc<Clients>,
     /// The memory budget for produced batches that are waiting for an ack.
     pub(crate) in_flight: Arc<Budget>,
     /// The memory budget for batches that were read for consumers but not sent yet.
@@ -135,6 +137,7 @@ impl Core {
             gates: Gates::default(),
             schemas: Arc::default(),
             activity: Activity::default(),
+            clients: Arc::default(),
             in_flight: Budget::new(in_flight.bytes()),
             fetch_sessions: FetchSessions::new(fetched.bytes()),
             fetched: Budget::new(fetched.bytes()),

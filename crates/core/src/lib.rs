@@ -84,6 +84,7 @@ pub mod auth;
 mod bootstrap;
 mod calls;
 mod causes;
+mod clients;
 mod cluster;
 pub mod config;
 mod controller;

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::auth::{Caller, Operation, Principal, Resource};
+use crate::clients::{Connection, Consumer};
 use crate::cluster::Cluster;
 use crate::cluster::route::{LeaderCall, Policy};
 use crate::config::AuthorizationMode;
@@ -31,6 +32,7 @@ pub struct Session {
     pub(crate) login: Arc<Login>,
     caller: Arc<Caller>,
     origin: Origin,
+    connection: Option<Arc<Connection>>,
 }
 
 /// Where a session's calls come from.
@@ -63,6 +65,7 @@ impl Core {
             login: Arc::new(Login::anonymous()),
             caller,
             origin: Origin::Peer,
+            connection: None,
         }
     }
 
@@ -105,7 +108,7 @@ impl Session {
         let (client_id, groups) = (client_id.to_owned(), Arc::clone(&login.groups));
         let caller = Arc::new(Caller { principal, listener, network, client_id, host, groups });
         let origin = Origin::Client { is_private };
-        Self { core: Arc::clone(core), login, caller, origin }
+        Self { core: Arc::clone(core), login, caller, origin, connection: None }
     }
 
     /// The caller.
@@ -118,7 +121,29 @@ impl Session {
     #[must_use]
     pub fn with_client_id(&self, client_id: &str) -> Self {
         let caller = Caller { client_id: client_id.to_owned(), ..Caller::clone(&self.caller) };
-        Self { caller: Arc::new(caller), ..self.clone() }
+        Self { caller: Arc::new(caller), ..self.clone() }.on_connection(self.connection.clone())
+    }
+
+    /// Makes this the session that the list of connections shows for `connection`.
+    pub(crate) fn on_connection(self, connection: Option<Arc<Connection>>) -> Self {
+        if let Some(connection) = &connection {
+            connection.set_caller(&self.caller);
+        }
+        Self { connection, ..self }
+    }
+
+    /// Lists a consumer with the caller's connection.
+    pub(crate) fn touch_consumer(&self, consumer: Consumer<'_>) {
+        if let Some(connection) = &self.connection {
+            connection.touch(consumer);
+        }
+    }
+
+    /// Undoes [`Session::touch_consumer`].
+    pub(crate) fn forget_consumer(&self, consumer: Consumer<'_>) {
+        if let Some(connection) = &self.connection {
+            connection.forget(consumer);
+        }
     }
 
     /// Completes once the broker stops, when streams should end.

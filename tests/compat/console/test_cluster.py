@@ -13,6 +13,8 @@ EMPTY_PAGES = {
     "/topics?q=orders": "No topic matches",
     "/groups": "No consumer groups yet",
     "/queues": "No queues yet",
+    "/exchanges": "No exchanges yet",
+    "/operations/connections?q=nothing": "No connection matches",
     "/operations": "No partition is moving",
     "/operations/transactions": "No open transactions",
     "/operations/mirrors": "No mirrors",

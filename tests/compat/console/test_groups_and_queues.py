@@ -35,7 +35,9 @@ def test_a_group_shows_its_lag_and_is_reset_after_a_preview(
     member = Member(rdkafka.consumer(group, client_id="billing-1"), topic)
     poll_until([member], member.partitions, "an assignment")
     console.page.reload()
-    expect(console.rows("Members")).to_contain_text([re.compile(rf"billing-1\s+{topic} 0")])
+    expect(console.rows("Members")).to_contain_text(
+        [re.compile(rf"billing-1\s+127.0.0.1:\d+\s+{topic} 0")]
+    )
     console.inspect("group")
 
 

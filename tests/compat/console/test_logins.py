@@ -28,6 +28,7 @@ def test_a_user_has_only_its_own_permissions(
 
     visitor.open("/")
     visitor.shows("Health and charts are not shown")
+    expect(visitor.rows("Brokers").first.locator("td.n").first).to_have_text("\u2013")
     visitor.open(f"/topics/{hidden}")
     visitor.shows(f"{user.principal} needs Describe")
     visitor.open(f"/topics/{topic}/delete")

@@ -86,7 +86,10 @@ class Console:
 
     def fill(self, fields: Mapping[str, str], button: str) -> None:
         for label, value in fields.items():
-            self.page.get_by_role("main").get_by_label(re.compile(rf"^\s*{label}")).fill(value)
+            field = self.page.get_by_role("main").get_by_label(re.compile(rf"^\s*{label}"))
+            field = field.and_(self.page.locator("input, select, textarea"))
+            is_select = field.evaluate("field => field.tagName") == "SELECT"
+            (field.select_option if is_select else field.fill)(value)
         self.page.get_by_role("button", name=button, exact=True).click()
 
     def follow(self, name: str) -> None:

@@ -136,17 +136,9 @@ pub(super) fn check_equivalent(
 
 pub(super) fn exchange(kind: &str, arguments: &Table) -> Result<Exchange, Fault> {
     let mut exchange = Exchange::default();
-    exchange.kind = match kind {
-        "direct" => ExchangeKind::Direct,
-        "fanout" => ExchangeKind::Fanout,
-        "topic" => ExchangeKind::Topic,
-        "headers" => ExchangeKind::Headers,
-        _ => {
-            return Err(Fault::precondition(format!(
-                "Tidelog does not support the exchange type {kind:?}"
-            )));
-        }
-    };
+    exchange.kind = ExchangeKind::from_name(kind).ok_or_else(|| {
+        Fault::precondition(format!("Tidelog does not support the exchange type {kind:?}"))
+    })?;
     if let Some((name, value)) = extensions(arguments).next() {
         return Err(unsupported("exchange", name, value));
     }

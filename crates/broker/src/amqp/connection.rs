@@ -58,7 +58,7 @@ pub(crate) async fn serve(core: Arc<Core>, acceptor: Acceptor) {
 
 /// Serves a connection until the client or the broker ends it.
 async fn serve_connection(core: Arc<Core>, memory: Arc<TransactionMemory>, accepted: Accepted) {
-    let authenticator = accepted.authenticator(&core);
+    let (authenticator, accepted) = accepted.register(&core);
     let Accepted { io, peer, permit: _permit, .. } = accepted;
     let ((reading, writing), outbox) = (tokio::io::split(io), Arc::new(Outbox::default()));
     let mut frames = Frames::new(reading);

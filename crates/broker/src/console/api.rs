@@ -12,6 +12,7 @@ use tidelog_proto::v1::{self, OffsetSpec, Record, RecordHeader};
 use super::call::{Call, Outcome, Reply};
 use super::offsets::{self, START};
 use super::{format, pages};
+use crate::listener::http1::without_bom;
 
 const READ_RECORDS_DEFAULT: u32 = 100;
 
@@ -94,7 +95,7 @@ pub(super) async fn produce(call: &Call) -> Outcome {
             "the body has more than {CONTAINERS_MAX} objects and arrays: send fewer records"
         )));
     }
-    let request: NewRecords = serde_json::from_slice(&call.body)
+    let request: NewRecords = serde_json::from_slice(without_bom(&call.body))
         .map_err(|err| invalid(format!("invalid body: {:.300}", err.to_string())))?;
     let records =
         request.records.into_iter().map(NewRecord::into_record).collect::<Result<_, _>>()?;

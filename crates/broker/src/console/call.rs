@@ -13,6 +13,7 @@ use super::Console;
 use super::command::Command;
 use super::format::url;
 use super::notices::Notice;
+use super::sorting::page_of;
 
 /// The rows on one page of a list.
 pub(super) const PAGE_ROWS: usize = 50;
@@ -49,6 +50,19 @@ impl Params {
         self.0.get(name).map_or("", String::as_str)
     }
 
+    /// Whether a checkbox is checked.
+    pub(super) fn is_set(&self, name: &str) -> bool {
+        !self.text(name).is_empty()
+    }
+
+    /// The choice in a field that has options.
+    pub(super) fn choice<T: FromStr<Err: std::fmt::Display>>(
+        &self,
+        name: &str,
+    ) -> Result<T, Error> {
+        self.text(name).parse().map_err(|err| invalid(format!("invalid {name}: {err}")))
+    }
+
     /// A field's number, or `None` if the field is empty.
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Error> {
         let text = self.text(name).trim();
@@ -79,6 +93,16 @@ impl Params {
     /// of the pager.
     pub(super) fn search<T>(
         &self,
+        items: Vec<T>,
+        name: impl Fn(&T) -> &str,
+    ) -> Result<(Vec<T>, Value), Error> {
+        let (items, pager) = self.matches(items, name)?;
+        Ok((page_of(items, &pager), pager))
+    }
+
+    /// Like [`Params::search`], with the items of all pages.
+    pub(super) fn matches<T>(
+        &self,
         mut items: Vec<T>,
         name: impl Fn(&T) -> &str,
     ) -> Result<(Vec<T>, Value), Error> {
@@ -86,8 +110,7 @@ impl Params {
         items.retain(|item| name(item).to_lowercase().contains(&wanted));
         let (total, pages) = (items.len(), items.len().div_ceil(PAGE_ROWS).max(1));
         let page = self.number("page")?.unwrap_or(1).clamp(1, pages);
-        let rows = items.into_iter().skip((page - 1) * PAGE_ROWS).take(PAGE_ROWS).collect();
-        Ok((rows, json!({"total": total, "page": page, "pages": pages})))
+        Ok((items, json!({"total": total, "page": page, "pages": pages})))
     }
 }
 

@@ -40,9 +40,18 @@ impl Command {
         self
     }
 
+    /// Like [`Command::option`], for an option whose value must follow an equals sign.
+    pub(super) fn assignment(self, name: &str, value: &str) -> Self {
+        self.flag_if(&format!("{name}={}", quote(value)), !value.is_empty())
+    }
+
     pub(super) fn flag(mut self, name: &str) -> Self {
         self.options += &format!(" --{name}");
         self
+    }
+
+    pub(super) fn flag_if(self, name: &str, is_set: bool) -> Self {
+        if is_set { self.flag(name) } else { self }
     }
 
     /// Pipes one line into the command.
@@ -56,7 +65,7 @@ impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { words, arguments, options } = self;
         let quoted = Vec::from_iter(arguments.iter().map(|it| quote(it))).join(" ");
-        match arguments.iter().any(|it| it.starts_with('-')) {
+        match arguments.iter().any(|it| it.starts_with('-') && it != "-") {
             true => write!(f, "{words}{options} -- {quoted}"),
             false => write!(f, "{words} {quoted}{options}"),
         }

@@ -21,6 +21,7 @@ mod assets;
 mod call;
 mod chart;
 mod command;
+mod form;
 mod format;
 mod guard;
 mod logins;
@@ -31,6 +32,7 @@ mod records;
 mod render;
 mod request;
 mod routes;
+mod sorting;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -92,7 +94,7 @@ pub(crate) async fn serve(core: Arc<Core>, acceptor: Acceptor) {
 
 async fn serve_connection(console: Arc<Console>, router: Router, accepted: Accepted) {
     let core = Arc::clone(&console.core);
-    let authenticator = accepted.authenticator(&core);
+    let (authenticator, accepted) = accepted.register(&core);
     let state = Arc::new(Connection { console, authenticator, is_tls: accepted.tls.is_some() });
     let Accepted { io, permit: _permit, .. } = accepted;
     let service = hyper::service::service_fn(|mut request: Request<Incoming>| {

@@ -25,6 +25,7 @@ use tidelog_proto::framing::{FETCH, Incoming, PRODUCE};
 use tidelog_proto::v1::admin_service_server::AdminServiceServer;
 use tidelog_proto::v1::broker_admin_service_server::BrokerAdminServiceServer;
 use tidelog_proto::v1::cause_service_server::CauseServiceServer;
+use tidelog_proto::v1::connection_service_server::ConnectionServiceServer;
 use tidelog_proto::v1::group_service_server::GroupServiceServer;
 use tidelog_proto::v1::key_service_server::KeyServiceServer;
 use tidelog_proto::v1::log_service_server::LogServiceServer;
@@ -36,6 +37,7 @@ use tidelog_proto::v1::remote_service_server::RemoteServiceServer;
 use tidelog_proto::v1::schema_service_server::SchemaServiceServer;
 use tidelog_proto::v1::security_service_server::SecurityServiceServer;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminServiceServer;
+use tidelog_proto::v1::topology_service_server::TopologyServiceServer;
 use tidelog_proto::v1::transaction_service_server::TransactionServiceServer;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -75,6 +77,7 @@ pub(crate) fn serve_clients(
         .add_service(limited!(SecurityServiceServer::new(Services)))
         .add_service(limited!(QueueServiceServer::new(Services)))
         .add_service(limited!(QueueBackupServiceServer::new(Services)))
+        .add_service(limited!(TopologyServiceServer::new(Services)))
         .add_service(limited!(SchemaServiceServer::new(Services)))
         .add_service(limited!(CauseServiceServer::new(Services)))
         .add_service(HealthServer::new(GrpcHealth(Arc::clone(core))))
@@ -134,6 +137,7 @@ fn forwardable() -> Routes {
         .add_service(limited!(KeyServiceServer::new(Services)))
         .add_service(limited!(TransactionServiceServer::new(Services)))
         .add_service(limited!(AdminServiceServer::new(Services)))
+        .add_service(limited!(ConnectionServiceServer::new(Services)))
         .add_service(limited!(MirrorServiceServer::new(Services)))
         .add_service(limited!(RemoteServiceServer::new(Services)))
 }
@@ -170,12 +174,13 @@ async fn serve(
     let name = acceptor.id().clone();
     let connections = acceptor.into_stream().map(|accepted| {
         let mut closed = core.closed().boxed();
-        let remote = if name.endpoint == Endpoint::Internal {
+        let (remote, accepted) = if name.endpoint == Endpoint::Internal {
             let certificate = accepted.tls.clone().unwrap_or_default();
             closed = select(closed, core.peer_revoked(&certificate)).map(drop).boxed();
-            Remote::Broker(certificate)
+            (Remote::Broker(certificate), accepted)
         } else {
-            Remote::Client(Arc::new(accepted.authenticator(&core)))
+            let (authenticator, accepted) = accepted.register(&core);
+            (Remote::Client(Arc::new(authenticator)), accepted)
         };
         Ok::<_, Infallible>(Connection::new(accepted, remote, closed))
     });

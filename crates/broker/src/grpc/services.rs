@@ -8,6 +8,7 @@ use tidelog_proto::v1;
 use tidelog_proto::v1::admin_service_server::AdminService;
 use tidelog_proto::v1::broker_admin_service_server::BrokerAdminService;
 use tidelog_proto::v1::cause_service_server::CauseService;
+use tidelog_proto::v1::connection_service_server::ConnectionService;
 use tidelog_proto::v1::group_service_server::GroupService;
 use tidelog_proto::v1::key_service_server::KeyService;
 use tidelog_proto::v1::log_service_server::LogService;
@@ -20,6 +21,7 @@ use tidelog_proto::v1::schema_service_server::SchemaService;
 use tidelog_proto::v1::security_service_server::SecurityService;
 use tidelog_proto::v1::subscribe_request::Request::Open;
 use tidelog_proto::v1::topic_admin_service_server::TopicAdminService;
+use tidelog_proto::v1::topology_service_server::TopologyService;
 use tidelog_proto::v1::transaction_service_server::TransactionService;
 use tidelog_types::ErrorCode;
 use tokio::time::timeout;
@@ -275,6 +277,24 @@ service! {
         flush_remote(FlushRemoteRequest) -> FlushRemoteResponse;
         restore_cluster(RestoreClusterRequest) -> RestoreClusterResponse;
         restore_topic(RestoreTopicRequest) -> RestoreTopicResponse;
+    }
+}
+
+service! {
+    TopologyService {
+        list_queue_definitions(ListQueueDefinitionsRequest) -> ListQueueDefinitionsResponse;
+        configure_queue(ConfigureQueueRequest) -> ConfigureQueueResponse;
+        list_exchanges(ListExchangesRequest) -> ListExchangesResponse;
+        create_exchange(CreateExchangeRequest) -> CreateExchangeResponse;
+        delete_exchange(DeleteExchangeRequest) -> DeleteExchangeResponse;
+        change_binding(ChangeBindingRequest) -> ChangeBindingResponse;
+    }
+}
+
+service! {
+    ConnectionService {
+        list_connections(ListConnectionsRequest) -> ListConnectionsResponse;
+        close_connection(CloseConnectionRequest) -> CloseConnectionResponse;
     }
 }
 

@@ -42,7 +42,7 @@ pub(super) struct Pending {
 
 /// Serves a connection until the client or the broker ends it.
 pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
-    let authenticator = accepted.authenticator(&core);
+    let (authenticator, accepted) = accepted.register(&core);
     let Accepted { io, peer, permit: _permit, .. } = accepted;
     let _open = core.kafka_counters().open_connection();
     let (incoming, outgoing) = tokio::io::split(io);

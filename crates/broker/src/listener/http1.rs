@@ -100,3 +100,8 @@ pub(crate) fn status(error: &Error) -> StatusCode {
         _ => StatusCode::BAD_REQUEST,
     }
 }
+
+/// Drops the byte order mark that Windows tools put before JSON.
+pub(crate) fn without_bom(body: &[u8]) -> &[u8] {
+    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
+}

@@ -50,10 +50,14 @@ impl Accepted {
         Transport { host: self.peer.map(|peer| peer.ip()), tls: self.tls.clone() }
     }
 
-    pub(crate) fn authenticator(&self, core: &Arc<Core>) -> Authenticator {
-        Authenticator::new(Arc::clone(core), self.listener.endpoint, self.transport())
-            .on_network(self.listener.network.clone())
-            .through_proxy(self.proxy.map(|proxy| proxy.ip()))
+    /// Adds a client's connection to the broker's list, and returns its authenticator.
+    pub(crate) fn register(self, core: &Arc<Core>) -> (Authenticator, Self) {
+        let mut authenticator =
+            Authenticator::new(Arc::clone(core), self.listener.endpoint, self.transport())
+                .on_network(self.listener.network.clone())
+                .through_proxy(self.proxy.map(|proxy| proxy.ip()));
+        let io = authenticator.register(self.io, self.peer);
+        (authenticator, Self { io, ..self })
     }
 }
 

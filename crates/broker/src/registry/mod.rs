@@ -57,7 +57,7 @@ type Outcome = Result<Reply, Failure>;
 
 /// Serves a connection until the client or the broker ends it.
 pub(crate) async fn serve(core: Arc<Core>, accepted: Accepted) {
-    let authenticator = accepted.authenticator(&core);
+    let (authenticator, accepted) = accepted.register(&core);
     let Accepted { io, permit: _permit, .. } = accepted;
     let respond = |request| respond(&core, &authenticator, request).map(Ok::<_, Infallible>);
     let connection =

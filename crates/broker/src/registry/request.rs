@@ -12,6 +12,7 @@ use tidelog_proto::v1;
 use tidelog_types::schema::SchemaId;
 
 use super::Failure;
+use crate::listener::http1::without_bom;
 
 pub(super) struct Request {
     pub(super) session: Session,
@@ -88,7 +89,7 @@ impl Request {
     }
 
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, Failure> {
-        serde_json::from_slice(&self.body).map_err(|err| {
+        serde_json::from_slice(without_bom(&self.body)).map_err(|err| {
             Failure::new(
                 if err.is_data() { 422 } else { 400 },
                 format!("invalid request body: {:.500}", err.to_string()),

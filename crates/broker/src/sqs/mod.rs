@@ -69,7 +69,7 @@ struct Connection {
 
 /// Serves a connection until the client or the broker ends it.
 pub(crate) async fn serve(core: Arc<Core>, move_tasks: MoveTasks, accepted: Accepted) {
-    let authenticator = accepted.authenticator(&core);
+    let (authenticator, accepted) = accepted.register(&core);
     let scheme = if accepted.tls.is_some() { "https" } else { "http" };
     let Accepted { io, permit: _permit, .. } = accepted;
     let state = &Connection { core, authenticator, move_tasks, scheme };

@@ -56,6 +56,16 @@ pub struct TopicActivity {
     replicas: BTreeMap<u32, BTreeMap<u32, (u64, u64)>>,
 }
 
+/// A queue at the last sample.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct QueueActivity {
+    /// Records per second that were sent to workers.
+    pub delivered: f64,
+    /// Records per second that workers acked.
+    pub acked: f64,
+}
+
 /// A consumer group's lag in one topic.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -74,6 +84,7 @@ pub(super) struct History {
     pub(super) brokers: BTreeMap<u32, BrokerActivity>,
     pub(super) topics: BTreeMap<String, TopicActivity>,
     pub(super) groups: BTreeMap<String, BTreeMap<String, GroupLag>>,
+    pub(super) queues: BTreeMap<u64, QueueActivity>,
     previous: Option<(Instant, BTreeMap<u32, Report>)>,
 }
 
@@ -118,7 +129,11 @@ impl History {
             let pairs: Vec<_> =
                 reports.iter().filter_map(|(id, now)| Some((before.get(id)?, now))).collect();
             let seconds = (instant - then).as_secs_f64();
-            pairs.iter().for_each(|(before, now)| self.add_topic_rates(before, now, seconds));
+            self.queues.clear();
+            for (before, now) in &pairs {
+                self.add_topic_rates(before, now, seconds);
+                self.add_queue_rates(before, now, seconds);
+            }
             // A restart resets a broker's counters.
             let increase = |counter: &dyn Fn(&Report) -> u64| -> u64 {
                 pairs.iter().map(|(before, now)| counter(now).saturating_sub(counter(before))).sum()
@@ -175,6 +190,19 @@ impl History {
                 topic.fetched_bytes +=
                     replica.fetched_bytes.saturating_sub(fetched) as f64 / seconds;
             }
+        }
+    }
+
+    fn add_queue_rates(&mut self, before: &Report, now: &Report, seconds: f64) {
+        let before = BTreeMap::from_iter(
+            before.queues.iter().map(|queue| ((queue.queue_id, queue.partition), *queue)),
+        );
+        for queue in &now.queues {
+            let earlier =
+                before.get(&(queue.queue_id, queue.partition)).copied().unwrap_or_default();
+            let rates = self.queues.entry(queue.queue_id).or_default();
+            rates.delivered += queue.delivered.saturating_sub(earlier.delivered) as f64 / seconds;
+            rates.acked += queue.acked.saturating_sub(earlier.acked) as f64 / seconds;
         }
     }
 

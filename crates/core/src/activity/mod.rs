@@ -17,9 +17,10 @@ use tidelog_types::sync::MutexExt;
 use tokio::time::{MissedTickBehavior, interval};
 
 use self::history::History;
-pub use self::history::{BrokerActivity, GroupLag, Sample, TopicActivity};
+pub use self::history::{BrokerActivity, GroupLag, QueueActivity, Sample, TopicActivity};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
+use crate::queues::QueueHandle;
 use crate::{Core, Error, Session};
 
 /// The time between two samples.
@@ -95,5 +96,29 @@ impl Session {
             lags.filter(|_| self.may_describe(Resource::Group(group))).unwrap_or_default();
         lags.retain(|topic, _| self.may_describe(Resource::Topic(topic)));
         lags
+    }
+
+    /// The consumer groups that read a topic at the last sample, as far as the caller may describe them.
+    #[must_use]
+    pub fn groups_of_topic(&self, topic: &str) -> Vec<String> {
+        let history = self.core.activity.0.locked();
+        let groups = history
+            .groups
+            .iter()
+            .filter(|(_, topics)| topics.contains_key(topic))
+            .map(|(group, _)| group);
+        groups
+            .filter(|group| {
+                self.may_describe(Resource::Topic(topic))
+                    && self.may_describe(Resource::Group(group))
+            })
+            .cloned()
+            .collect()
+    }
+
+    /// Returns a queue's rates at the last sample.
+    #[must_use]
+    pub fn queue_activity(&self, queue: &QueueHandle) -> QueueActivity {
+        self.core.activity.0.locked().queues.get(&queue.queue().id.0).copied().unwrap_or_default()
     }
 }

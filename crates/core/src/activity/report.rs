@@ -1,7 +1,7 @@
 //! One broker's report of its activity.
 
 use tidelog_proto::v1::{
-    ActivityOfGroup, ActivityOfReplica, LatencyBucket, ReportActivityResponse,
+    ActivityOfGroup, ActivityOfQueue, ActivityOfReplica, LatencyBucket, ReportActivityResponse,
 };
 
 use crate::Core;
@@ -27,11 +27,17 @@ pub(crate) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse
     }
     let (measured, now, latencies) =
         (core.lags.latest(), core.now(), core.counters.produce_times.now());
-    let groups = measured.lags.iter().map(|((group, topic), lag)| ActivityOfGroup {
+    let groups = measured.with_uncommitted.iter().map(|((group, topic), lag)| ActivityOfGroup {
         group_id: group.to_string(),
         topic: topic.clone(),
         lag_records: lag.records,
         lag_ms: lag.age(now).map(|age| age.as_millis() as u64),
+    });
+    let queues = core.queues.progress.all().into_iter().map(|status| ActivityOfQueue {
+        queue_id: status.queue.id.0,
+        partition: status.partition.0,
+        delivered: status.delivered,
+        acked: status.acked,
     });
     let bucket = |(seconds, count)| LatencyBucket { seconds, count };
     ReportActivityResponse {
@@ -43,5 +49,6 @@ pub(crate) async fn of(core: &Core, cluster: &Cluster) -> ReportActivityResponse
         free_bytes: cluster.node.free_bytes(),
         replicas,
         groups: groups.collect(),
+        queues: queues.collect(),
     }
 }

@@ -11,7 +11,9 @@ use tidelog_proto::v1;
 use crate::fetch::offsets;
 use crate::fetch::records;
 use crate::mirror::calls as mirrors;
+use crate::operations::connections;
 use crate::queues::calls::{backup, native as queues};
+use crate::queues::calls::{definitions, topology};
 use crate::schemas::native as schemas;
 use crate::security::audit::requests::run_audited;
 use crate::security::call_limits::Class;
@@ -240,6 +242,27 @@ calls! {
     restore_cluster(RestoreClusterRequest) -> RestoreClusterResponse = tiering::restore_cluster, Admin;
     /// Starts to restore a deleted topic.
     restore_topic(RestoreTopicRequest) -> RestoreTopicResponse = tiering::restore_topic, Admin;
+}
+
+// These calls audit their changes themselves too.
+calls! {
+    run;
+    /// Lists one page of queues with all their settings.
+    list_queue_definitions(ListQueueDefinitionsRequest) -> ListQueueDefinitionsResponse = definitions::list, Admin;
+    /// Changes a queue's settings, or creates it.
+    configure_queue(ConfigureQueueRequest) -> ConfigureQueueResponse = definitions::configure;
+    /// Lists one page of exchanges with their bindings.
+    list_exchanges(ListExchangesRequest) -> ListExchangesResponse = topology::list, Admin;
+    /// Creates an exchange.
+    create_exchange(CreateExchangeRequest) -> CreateExchangeResponse = topology::create;
+    /// Deletes an exchange.
+    delete_exchange(DeleteExchangeRequest) -> DeleteExchangeResponse = topology::delete;
+    /// Adds or removes a binding.
+    change_binding(ChangeBindingRequest) -> ChangeBindingResponse = topology::change_binding;
+    /// Lists the connections of all brokers.
+    list_connections(ListConnectionsRequest) -> ListConnectionsResponse = connections::list, Admin;
+    /// Closes a connection of any broker.
+    close_connection(CloseConnectionRequest) -> CloseConnectionResponse = connections::close, Admin;
 }
 
 // The registry audits its changes itself.

@@ -94,6 +94,9 @@ rpcs! {
     RestoreOffsetsRequest -> RestoreOffsetsResponse, "RemotePeerService/RestoreOffsets";
     CheckRemoteRequest -> CheckRemoteResponse, "RemoteService/CheckRemote", |_| true;
     FlushRemoteRequest -> FlushRemoteResponse, "RemoteService/FlushRemote", |_| true;
+    ListConnectionsRequest -> ListConnectionsResponse, "ConnectionService/ListConnections";
+    CloseConnectionRequest -> CloseConnectionResponse, "ConnectionService/CloseConnection";
+    DescribeConfigurationRequest -> DescribeConfigurationResponse, "AdminService/DescribeConfiguration";
     ExportQueueRequest -> ExportQueueResponse, "QueueBackupService/ExportQueue";
 }
 

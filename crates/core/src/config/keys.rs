@@ -194,7 +194,7 @@ keys! {
     "listener.internal.tls.client_ca": Option<PathBuf> = tls.internal.client_ca;
     "The PEM file with the CAs that sign the brokers' certificates. Anyone who can get a broker certificate from them controls the cluster."
     "listener.http.bind": HostPort = listener.http.bind;
-    "The address that serves `/metrics`, `/healthz` and `/readyz`. Anyone who can reach it can read the metrics."
+    "The address that serves `/metrics`, `/healthz` and `/readyz`. Unless ACLs are enforced, anyone can read the metrics."
     "listener.http.advertised": Option<HostPort> = listener.http.advertised;
     "The HTTP address that is advertised to monitoring tools. Defaults to `bind`."
     "listener.http.tls.mode": TlsMode = tls.http.mode;

@@ -46,7 +46,7 @@ pub use text::{TextReader, expand_home, read_text, read_text_from};
 pub use tidelog_auth::token::TokenHash;
 pub use tls::{ClientAuth, ListenerTls, TlsConfig, TlsMode};
 pub use topic_units::convert_units;
-pub use units::{DURATION_UNITS, SIZE_UNITS, UnitError, parse_duration, parse_size};
+pub use units::{DURATION_UNITS, SIZE_UNITS, UnitError, format_millis, parse_duration, parse_size};
 pub use values::{ByteSize, HostPort, InitialBroker, LogFormat, LogLevel, Span};
 pub use variables::{UnknownVariable, unknown_variables};
 

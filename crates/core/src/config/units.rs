@@ -54,6 +54,19 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     Duration::try_from(duration).map_err(|_| error())
 }
 
+/// Writes milliseconds in the largest unit that is exact, as [`parse_duration`] reads them.
+#[must_use]
+pub fn format_millis(ms: u64) -> String {
+    // The parser ends at about 20,000 years.
+    let is_in_range = (1..1 << 48).contains(&ms);
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
+    let (size, unit) = units
+        .into_iter()
+        .find(|(size, _)| is_in_range && ms.is_multiple_of(*size))
+        .unwrap_or((1, "ms"));
+    format!("{}{unit}", ms / size)
+}
+
 fn unsigned(text: &str) -> &str {
     let text = text.trim();
     text.strip_prefix('+').unwrap_or(text)

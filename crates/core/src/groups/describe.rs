@@ -191,7 +191,7 @@ async fn offsets(
     Ok(offsets)
 }
 
-fn members(group: &Group) -> Vec<GroupMember> {
+pub(super) fn members(group: &Group) -> Vec<GroupMember> {
     match group.classic() {
         Some(classic) => {
             classic.members().map(|(id, it)| classic_member(classic, id, it)).collect()

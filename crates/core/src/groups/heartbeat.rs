@@ -21,6 +21,7 @@ use super::coordinator::new_partitions;
 use super::route::Call;
 use super::{command_error, member_id, propose};
 use crate::auth::{Operation, Resource};
+use crate::clients::Consumer;
 use crate::cluster::rejected;
 use crate::coordinator::{LocalCoordinator, check_pattern, not_coordinator, resolve};
 use crate::request::{at_most, invalid, time};
@@ -69,6 +70,12 @@ impl Call for HeartbeatRequest {
 
     fn group_id(&self) -> &str {
         &self.group_id
+    }
+
+    fn prepare(&mut self, session: &Session) -> Result<(), Error> {
+        let id = member_id(&self.member_id)?;
+        session.touch_consumer(Consumer::Member { group: &self.group_id, id: id.as_str() });
+        Ok(())
     }
 
     fn wait(&self) -> Duration {
@@ -381,6 +388,11 @@ async fn acknowledge<'a>(
 
 impl Call for LeaveGroupRequest {
     const OPERATION: Operation = Operation::Read;
+
+    fn prepare(&mut self, session: &Session) -> Result<(), Error> {
+        session.forget_consumer(Consumer::Member { group: &self.group_id, id: &self.member_id });
+        Ok(())
+    }
 
     fn without_coordinators(&self) -> Option<Result<LeaveGroupResponse, Error>> {
         Some(Ok(LeaveGroupResponse {}))

@@ -173,11 +173,18 @@ async fn health_of(cluster: &Cluster, problems: Problems) -> ClusterHealthRespon
     } else {
         HealthStatus::Healthy
     };
+    let internal = machine.live_topics().filter(|topic| topic.id.is_internal());
+    let counted = match internal.map(|topic| topic.partitions.len()).sum::<usize>() {
+        0 => format!("{partitions} partitions"),
+        internal => {
+            format!("{} partitions and {internal} internal ones", partitions as usize - internal)
+        }
+    };
     let brokers = machine.brokers().len();
     ClusterHealthResponse {
         status: status.into(),
         summary: format!(
-            "{} of {brokers} brokers are alive; {partitions} partitions: {} offline, {} \
+            "{} of {brokers} brokers are alive; {counted}: {} offline, {} \
              under-replicated{}{}{}{}{}",
             brokers - dead.len(),
             leaderless.count,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
+use tidelog_schema::Encoder;
 use tidelog_schema::Schema;
 use tidelog_state::metadata::{SchemaTables, StoredSchema, SubjectSettings};
 use tidelog_types::schema::{Compatibility, RegistryMode, SchemaId};
@@ -11,6 +12,7 @@ use tidelog_types::schema::{Compatibility, RegistryMode, SchemaId};
 use super::error::{subject_not_found, version_not_found};
 use super::{Problem, Registry, RegistryError, Response, Version, parsed};
 use crate::auth::{Operation, Resource};
+use crate::security::call_limits::Class;
 
 /// The settings that are set for a subject or the cluster, and the effective level and mode.
 type Settings = (SubjectSettings, Compatibility, RegistryMode);
@@ -152,6 +154,30 @@ impl Registry<'_> {
     /// Waits until this broker has all earlier changes, if the controller can be reached.
     pub fn catch_up(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.fresh_tables().map(drop))
+    }
+
+    /// Encodes JSON with the latest version of a subject, and puts the schema's id before it. `message`
+    /// names a Protobuf message other than the first.
+    pub fn encode<'a>(
+        &'a self,
+        subject: &'a str,
+        message: Option<String>,
+        json: Bytes,
+    ) -> Response<'a, Bytes> {
+        Box::pin(async move {
+            let Version { id, schema, .. } = self.version(subject, None, Deleted::Hidden).await?;
+            let _permit = self.session.admit(Class::Schema)?;
+            let dependencies = parsed::dependencies(&*self.tables()?, &schema.references)?;
+            let context = format!("cannot encode the JSON for subject {subject:?}");
+            parsed::run(&self.session.core, move |_| {
+                let refuse = |cause: String| crate::request::invalid(format!("{context}: {cause}"));
+                let encoder =
+                    Encoder::new(schema.format, &schema.text, &dependencies, message.as_deref())
+                        .map_err(|err| refuse(err.to_string()))?;
+                Ok(id.prefix(&encoder.encode(&json).map_err(|err| refuse(err.to_string()))?).into())
+            })
+            .await
+        })
     }
 
     /// Runs `work` on a parsed schema, on a thread where it may take long.

@@ -1,12 +1,13 @@
 //! Turns the credentials of a connection's client into sessions.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use tidelog_auth::token::{self, ApiToken, TokenHash};
 use tidelog_auth::{Credentials, jwt};
+use tidelog_raft::BoxedIo;
 use tidelog_tls::Certificate;
 use tidelog_types::ErrorCode;
 use tidelog_types::acl::validate_principal;
@@ -19,6 +20,7 @@ use super::login::{Login, Proof};
 use super::policy::is_admin;
 use super::quotas::ConnectionSlot;
 use crate::auth::{Operation, Resource};
+use crate::clients::{Clients, Connection};
 use crate::config::{AuthorizationMode, CertificatePrincipal};
 use crate::{Core, Endpoint, Error, PeerCertificate, Session};
 
@@ -45,6 +47,7 @@ pub struct Authenticator {
     /// cannot be used to guess another client's password at full speed.
     cached: Mutex<Option<(Option<TokenHash>, Arc<Login>)>>,
     slot: Mutex<ConnectionSlot>,
+    connection: Option<Arc<Connection>>,
 }
 
 /// Why a login did not succeed.
@@ -91,7 +94,16 @@ impl Authenticator {
         transport.host = transport.host.map(|host| host.to_canonical());
         let (cached, slot) = Default::default();
         let is_private = transport.is_private();
-        Self { core, listener, network: None, transport, is_private, cached, slot }
+        Self {
+            core,
+            listener,
+            network: None,
+            transport,
+            is_private,
+            cached,
+            slot,
+            connection: None,
+        }
     }
 
     /// Names the network of the listener. Its clients get the brokers' addresses on that network.
@@ -106,6 +118,16 @@ impl Authenticator {
     pub fn through_proxy(self, proxy: Option<IpAddr>) -> Self {
         let host = proxy.map(|proxy| proxy.to_canonical()).or(self.transport.host);
         Self { is_private: Transport { host, ..self.transport.clone() }.is_private(), ..self }
+    }
+
+    /// Lets operators list and close the connection, until the returned socket is dropped.
+    #[must_use]
+    pub fn register(&mut self, io: BoxedIo, peer: Option<SocketAddr>) -> BoxedIo {
+        let listener = crate::ListenerId::new(self.listener, self.network.clone());
+        let (connection, io) =
+            Clients::register(&self.core, &listener, peer, self.transport.tls.is_some(), io);
+        self.connection = Some(connection);
+        io
     }
 
     /// Whether the client would be rejected unless it sends credentials.
@@ -360,6 +382,7 @@ impl Authenticator {
             login,
             client_id,
         )
+        .on_connection(self.connection.clone())
     }
 }
 

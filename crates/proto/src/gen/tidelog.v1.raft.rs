@@ -904,6 +904,25 @@ pub struct ReportActivityResponse {
     /// The consumer groups that the broker coordinates, once per topic.
     #[prost(message, repeated, tag = "8")]
     pub groups: ::prost::alloc::vec::Vec<ActivityOfGroup>,
+    /// The queues in the partitions that the broker leads.
+    #[prost(message, repeated, tag = "9")]
+    pub queues: ::prost::alloc::vec::Vec<ActivityOfQueue>,
+}
+/// ActivityOfQueue counts a queue's records in one partition, since its leader loaded it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ActivityOfQueue {
+    /// The queue.
+    #[prost(uint64, tag = "1")]
+    pub queue_id: u64,
+    /// The partition.
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The records that were sent to workers.
+    #[prost(uint64, tag = "3")]
+    pub delivered: u64,
+    /// The records that workers acked.
+    #[prost(uint64, tag = "4")]
+    pub acked: u64,
 }
 /// LatencyBucket is a bucket of a cumulative histogram.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

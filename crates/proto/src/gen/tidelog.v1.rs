@@ -4327,6 +4327,472 @@ pub mod cause_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// ListConnectionsRequest selects connections.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListConnectionsRequest {
+    /// Text that the id, listener, address, principal, client id or a consumer's name must contain.
+    #[prost(string, tag = "1")]
+    pub search: ::prost::alloc::string::String,
+    /// Whether to leave out connections without a consumer.
+    #[prost(bool, tag = "2")]
+    pub consumers_only: bool,
+}
+/// ListConnectionsResponse lists connections, by broker and age.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListConnectionsResponse {
+    /// At most 3 MiB of them.
+    #[prost(message, repeated, tag = "1")]
+    pub connections: ::prost::alloc::vec::Vec<ClientConnection>,
+    /// How many more match.
+    #[prost(uint64, tag = "2")]
+    pub omitted: u64,
+    /// The brokers that did not respond.
+    #[prost(uint32, repeated, tag = "3")]
+    pub missing_broker_ids: ::prost::alloc::vec::Vec<u32>,
+}
+/// ClientConnection is an open connection.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClientConnection {
+    /// The id, which is not reused.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The broker that has it.
+    #[prost(uint32, tag = "2")]
+    pub broker_id: u32,
+    /// The listener, such as "kafka".
+    #[prost(string, tag = "3")]
+    pub listener: ::prost::alloc::string::String,
+    /// The client's IP address and port. Empty if it is not known.
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+    /// The principal of the last login. Empty before the first.
+    #[prost(string, tag = "5")]
+    pub principal: ::prost::alloc::string::String,
+    /// The name that the client gave itself. It is not verified.
+    #[prost(string, tag = "6")]
+    pub client_id: ::prost::alloc::string::String,
+    /// Whether the connection uses TLS.
+    #[prost(bool, tag = "7")]
+    pub tls: bool,
+    /// When it was opened.
+    #[prost(int64, tag = "8")]
+    pub opened_time_ms: i64,
+    /// The bytes from the client.
+    #[prost(uint64, tag = "9")]
+    pub received_bytes: u64,
+    /// The bytes to the client.
+    #[prost(uint64, tag = "10")]
+    pub sent_bytes: u64,
+    /// Up to 32 groups and queues that it has consumed from in the last 75 seconds.
+    #[prost(message, repeated, tag = "11")]
+    pub consumers: ::prost::alloc::vec::Vec<ConnectionConsumer>,
+}
+/// ConnectionConsumer is a member of a consumer group, or a worker of a queue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConnectionConsumer {
+    /// "group" or "queue".
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// The name of the group or the queue.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The queue's namespace.
+    #[prost(string, tag = "3")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The member's id in the group.
+    #[prost(string, tag = "4")]
+    pub member_id: ::prost::alloc::string::String,
+}
+/// CloseConnectionRequest names a connection.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseConnectionRequest {
+    /// From ListConnections.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+}
+/// CloseConnectionResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseConnectionResponse {}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod connection_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// ConnectionService lists and closes the connections of all brokers. Any broker accepts its calls.
+    #[derive(Debug, Clone)]
+    pub struct ConnectionServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> ConnectionServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ConnectionServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ConnectionServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// ListConnections lists the open connections, with their consumers.
+        pub async fn list_connections(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListConnectionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListConnectionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.ConnectionService/ListConnections",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.ConnectionService", "ListConnections"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// CloseConnection closes a socket, as a network failure would. The client may connect again. It fails
+        /// with RESOURCE_NOT_FOUND if the connection has ended.
+        pub async fn close_connection(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CloseConnectionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CloseConnectionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.ConnectionService/CloseConnection",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.ConnectionService", "CloseConnection"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod connection_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ConnectionServiceServer.
+    #[async_trait]
+    pub trait ConnectionService: std::marker::Send + std::marker::Sync + 'static {
+        /// ListConnections lists the open connections, with their consumers.
+        async fn list_connections(
+            &self,
+            request: tonic::Request<super::ListConnectionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListConnectionsResponse>,
+            tonic::Status,
+        >;
+        /// CloseConnection closes a socket, as a network failure would. The client may connect again. It fails
+        /// with RESOURCE_NOT_FOUND if the connection has ended.
+        async fn close_connection(
+            &self,
+            request: tonic::Request<super::CloseConnectionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CloseConnectionResponse>,
+            tonic::Status,
+        >;
+    }
+    /// ConnectionService lists and closes the connections of all brokers. Any broker accepts its calls.
+    #[derive(Debug)]
+    pub struct ConnectionServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ConnectionServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ConnectionServiceServer<T>
+    where
+        T: ConnectionService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.ConnectionService/ListConnections" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListConnectionsSvc<T: ConnectionService>(pub Arc<T>);
+                    impl<
+                        T: ConnectionService,
+                    > tonic::server::UnaryService<super::ListConnectionsRequest>
+                    for ListConnectionsSvc<T> {
+                        type Response = super::ListConnectionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListConnectionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConnectionService>::list_connections(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListConnectionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.ConnectionService/CloseConnection" => {
+                    #[allow(non_camel_case_types)]
+                    struct CloseConnectionSvc<T: ConnectionService>(pub Arc<T>);
+                    impl<
+                        T: ConnectionService,
+                    > tonic::server::UnaryService<super::CloseConnectionRequest>
+                    for CloseConnectionSvc<T> {
+                        type Response = super::CloseConnectionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CloseConnectionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ConnectionService>::close_connection(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CloseConnectionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ConnectionServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.ConnectionService";
+    impl<T> tonic::server::NamedService for ConnectionServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// ProduceRequest is one batch for one partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProduceRequest {
@@ -16011,6 +16477,888 @@ pub mod security_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "tidelog.v1.SecurityService";
     impl<T> tonic::server::NamedService for SecurityServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// QueueSetting is one setting of a queue. docs/queues.md lists them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueSetting {
+    /// The name, such as "lease".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The value, such as "30s".
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+}
+/// QueueDefinition is a queue with all its settings.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueDefinition {
+    /// The name.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// The topic that holds the records.
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    /// Whether the topic is deleted with the queue.
+    #[prost(bool, tag = "3")]
+    pub owns_topic: bool,
+    /// Whether the queue ends with a connection or with its last consumer.
+    #[prost(bool, tag = "4")]
+    pub temporary: bool,
+    /// The settings. Equal values have the same text.
+    #[prost(message, repeated, tag = "5")]
+    pub settings: ::prost::alloc::vec::Vec<QueueSetting>,
+}
+/// ListQueueDefinitionsRequest asks for a page, sorted by namespace and name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListQueueDefinitionsRequest {
+    /// The last queue of the previous page. Absent for the first page.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<QueueName>,
+}
+/// ListQueueDefinitionsResponse is one page. An empty page is the last.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListQueueDefinitionsResponse {
+    /// The queues.
+    #[prost(message, repeated, tag = "1")]
+    pub queues: ::prost::alloc::vec::Vec<QueueDefinition>,
+}
+/// ConfigureQueueRequest changes or creates a queue.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConfigureQueueRequest {
+    /// The queue.
+    #[prost(message, optional, tag = "1")]
+    pub queue: ::core::option::Option<QueueName>,
+    /// The settings to change. A new queue has the defaults of CreateQueue for the others.
+    #[prost(message, repeated, tag = "2")]
+    pub settings: ::prost::alloc::vec::Vec<QueueSetting>,
+    /// Create the queue if it is missing, and its topic too. It starts at the earliest record.
+    #[prost(bool, tag = "3")]
+    pub create: bool,
+    /// The topic that the queue must have. Empty means any, and for a new queue, one named after it.
+    #[prost(string, tag = "4")]
+    pub topic: ::prost::alloc::string::String,
+    /// Whether an existing topic is deleted with the new queue.
+    #[prost(bool, tag = "5")]
+    pub owns_topic: bool,
+    /// Don't create a missing dead-letter queue, because the caller will.
+    #[prost(bool, tag = "6")]
+    pub skip_dead_letter_queue: bool,
+    /// Only check the values. This needs no more than Describe.
+    #[prost(bool, tag = "7")]
+    pub validate_only: bool,
+    /// For a new topic. 0 means 1.
+    #[prost(uint32, tag = "8")]
+    pub partitions: u32,
+}
+/// ConfigureQueueResponse describes the change.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConfigureQueueResponse {
+    /// Absent for a new queue.
+    #[prost(message, optional, tag = "1")]
+    pub before: ::core::option::Option<QueueDefinition>,
+    /// The queue after the change.
+    #[prost(message, optional, tag = "2")]
+    pub after: ::core::option::Option<QueueDefinition>,
+}
+/// ExchangeDefinition is an exchange of AMQP 0-9-1.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExchangeDefinition {
+    /// The name.
+    #[prost(message, optional, tag = "1")]
+    pub exchange: ::core::option::Option<QueueName>,
+    /// "direct", "fanout", "topic" or "headers".
+    #[prost(string, tag = "2")]
+    pub kind: ::prost::alloc::string::String,
+    /// Has no effect, but an AMQP client's declaration must repeat it.
+    #[prost(bool, tag = "3")]
+    pub durable: bool,
+    /// Whether the exchange is deleted when its last binding is removed.
+    #[prost(bool, tag = "4")]
+    pub auto_delete: bool,
+    /// Whether only other exchanges may route to it.
+    #[prost(bool, tag = "5")]
+    pub internal: bool,
+    /// The exchange that gets the messages that match no binding.
+    #[prost(string, optional, tag = "6")]
+    pub alternate: ::core::option::Option<::prost::alloc::string::String>,
+    /// In a response, the bindings whose destinations the caller may describe.
+    #[prost(message, repeated, tag = "7")]
+    pub bindings: ::prost::alloc::vec::Vec<ExchangeBinding>,
+}
+/// ExchangeBinding routes matching messages to a destination in the exchange's namespace.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExchangeBinding {
+    /// The name of a queue, or of an exchange if `to_exchange` is set.
+    #[prost(string, tag = "1")]
+    pub destination: ::prost::alloc::string::String,
+    /// Whether the destination is an exchange.
+    #[prost(bool, tag = "2")]
+    pub to_exchange: bool,
+    /// The routing key or pattern, of up to 255 bytes.
+    #[prost(string, tag = "3")]
+    pub routing_key: ::prost::alloc::string::String,
+    /// The headers that a headers exchange compares.
+    #[prost(message, repeated, tag = "4")]
+    pub headers: ::prost::alloc::vec::Vec<BindingHeader>,
+    /// Whether one matching header is enough.
+    #[prost(bool, tag = "5")]
+    pub match_any: bool,
+}
+/// BindingHeader is a header that a message must have.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BindingHeader {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Absent to match any value.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+}
+/// ListExchangesRequest asks for a page, sorted by namespace and name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListExchangesRequest {
+    /// The last exchange of the previous page. Absent for the first page.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<QueueName>,
+}
+/// ListExchangesResponse is one page. An empty page is the last.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListExchangesResponse {
+    /// The exchanges. A built-in one, such as amq.topic, is listed only while it has bindings.
+    #[prost(message, repeated, tag = "1")]
+    pub exchanges: ::prost::alloc::vec::Vec<ExchangeDefinition>,
+}
+/// CreateExchangeRequest describes a new exchange.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CreateExchangeRequest {
+    /// The exchange, without bindings.
+    #[prost(message, optional, tag = "1")]
+    pub definition: ::core::option::Option<ExchangeDefinition>,
+}
+/// CreateExchangeResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateExchangeResponse {}
+/// DeleteExchangeRequest names an exchange.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteExchangeRequest {
+    /// The exchange.
+    #[prost(message, optional, tag = "1")]
+    pub exchange: ::core::option::Option<QueueName>,
+}
+/// DeleteExchangeResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteExchangeResponse {}
+/// ChangeBindingRequest adds a binding unless it exists, or removes it if it does.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeBindingRequest {
+    /// The source.
+    #[prost(message, optional, tag = "1")]
+    pub exchange: ::core::option::Option<QueueName>,
+    /// The binding.
+    #[prost(message, optional, tag = "2")]
+    pub binding: ::core::option::Option<ExchangeBinding>,
+    /// Whether to remove it.
+    #[prost(bool, tag = "3")]
+    pub remove: bool,
+}
+/// ChangeBindingResponse is empty.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeBindingResponse {}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod topology_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// TopologyService reads and changes all settings of queues, and the exchanges that route to them. It has
+    /// the errors of QueueService. Every call is safe to retry.
+    #[derive(Debug, Clone)]
+    pub struct TopologyServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> TopologyServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> TopologyServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            TopologyServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// ListQueueDefinitions lists one page of the queues that the caller may describe.
+        pub async fn list_queue_definitions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListQueueDefinitionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListQueueDefinitionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TopologyService/ListQueueDefinitions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tidelog.v1.TopologyService", "ListQueueDefinitions"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// ConfigureQueue changes the given settings of a queue, and keeps the others. It can also create it.
+        pub async fn configure_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfigureQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigureQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TopologyService/ConfigureQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.TopologyService", "ConfigureQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ListExchanges lists one page of the exchanges that the caller may describe.
+        pub async fn list_exchanges(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListExchangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListExchangesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TopologyService/ListExchanges",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.TopologyService", "ListExchanges"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// CreateExchange succeeds if the same exchange exists, and fails with DUPLICATE_RESOURCE if it differs.
+        pub async fn create_exchange(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateExchangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateExchangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TopologyService/CreateExchange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.TopologyService", "CreateExchange"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// DeleteExchange deletes an exchange if it exists, with the bindings from and to it.
+        pub async fn delete_exchange(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteExchangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteExchangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TopologyService/DeleteExchange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.TopologyService", "DeleteExchange"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// ChangeBinding adds or removes a binding.
+        pub async fn change_binding(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeBindingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeBindingResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/tidelog.v1.TopologyService/ChangeBinding",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tidelog.v1.TopologyService", "ChangeBinding"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod topology_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with TopologyServiceServer.
+    #[async_trait]
+    pub trait TopologyService: std::marker::Send + std::marker::Sync + 'static {
+        /// ListQueueDefinitions lists one page of the queues that the caller may describe.
+        async fn list_queue_definitions(
+            &self,
+            request: tonic::Request<super::ListQueueDefinitionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListQueueDefinitionsResponse>,
+            tonic::Status,
+        >;
+        /// ConfigureQueue changes the given settings of a queue, and keeps the others. It can also create it.
+        async fn configure_queue(
+            &self,
+            request: tonic::Request<super::ConfigureQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigureQueueResponse>,
+            tonic::Status,
+        >;
+        /// ListExchanges lists one page of the exchanges that the caller may describe.
+        async fn list_exchanges(
+            &self,
+            request: tonic::Request<super::ListExchangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListExchangesResponse>,
+            tonic::Status,
+        >;
+        /// CreateExchange succeeds if the same exchange exists, and fails with DUPLICATE_RESOURCE if it differs.
+        async fn create_exchange(
+            &self,
+            request: tonic::Request<super::CreateExchangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateExchangeResponse>,
+            tonic::Status,
+        >;
+        /// DeleteExchange deletes an exchange if it exists, with the bindings from and to it.
+        async fn delete_exchange(
+            &self,
+            request: tonic::Request<super::DeleteExchangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteExchangeResponse>,
+            tonic::Status,
+        >;
+        /// ChangeBinding adds or removes a binding.
+        async fn change_binding(
+            &self,
+            request: tonic::Request<super::ChangeBindingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeBindingResponse>,
+            tonic::Status,
+        >;
+    }
+    /// TopologyService reads and changes all settings of queues, and the exchanges that route to them. It has
+    /// the errors of QueueService. Every call is safe to retry.
+    #[derive(Debug)]
+    pub struct TopologyServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> TopologyServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for TopologyServiceServer<T>
+    where
+        T: TopologyService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/tidelog.v1.TopologyService/ListQueueDefinitions" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListQueueDefinitionsSvc<T: TopologyService>(pub Arc<T>);
+                    impl<
+                        T: TopologyService,
+                    > tonic::server::UnaryService<super::ListQueueDefinitionsRequest>
+                    for ListQueueDefinitionsSvc<T> {
+                        type Response = super::ListQueueDefinitionsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListQueueDefinitionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TopologyService>::list_queue_definitions(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListQueueDefinitionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TopologyService/ConfigureQueue" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfigureQueueSvc<T: TopologyService>(pub Arc<T>);
+                    impl<
+                        T: TopologyService,
+                    > tonic::server::UnaryService<super::ConfigureQueueRequest>
+                    for ConfigureQueueSvc<T> {
+                        type Response = super::ConfigureQueueResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfigureQueueRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TopologyService>::configure_queue(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfigureQueueSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TopologyService/ListExchanges" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListExchangesSvc<T: TopologyService>(pub Arc<T>);
+                    impl<
+                        T: TopologyService,
+                    > tonic::server::UnaryService<super::ListExchangesRequest>
+                    for ListExchangesSvc<T> {
+                        type Response = super::ListExchangesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListExchangesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TopologyService>::list_exchanges(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListExchangesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TopologyService/CreateExchange" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateExchangeSvc<T: TopologyService>(pub Arc<T>);
+                    impl<
+                        T: TopologyService,
+                    > tonic::server::UnaryService<super::CreateExchangeRequest>
+                    for CreateExchangeSvc<T> {
+                        type Response = super::CreateExchangeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateExchangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TopologyService>::create_exchange(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateExchangeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TopologyService/DeleteExchange" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteExchangeSvc<T: TopologyService>(pub Arc<T>);
+                    impl<
+                        T: TopologyService,
+                    > tonic::server::UnaryService<super::DeleteExchangeRequest>
+                    for DeleteExchangeSvc<T> {
+                        type Response = super::DeleteExchangeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteExchangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TopologyService>::delete_exchange(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteExchangeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tidelog.v1.TopologyService/ChangeBinding" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeBindingSvc<T: TopologyService>(pub Arc<T>);
+                    impl<
+                        T: TopologyService,
+                    > tonic::server::UnaryService<super::ChangeBindingRequest>
+                    for ChangeBindingSvc<T> {
+                        type Response = super::ChangeBindingResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeBindingRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as TopologyService>::change_binding(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeBindingSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for TopologyServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "tidelog.v1.TopologyService";
+    impl<T> tonic::server::NamedService for TopologyServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

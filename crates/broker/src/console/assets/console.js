@@ -21,7 +21,7 @@ const count = (number) => number.toLocaleString("en");
 async function refresh() {
   const url = new URL(location.href);
   // A topic's figures are also on this page, which reads no records.
-  if (document.querySelector("#topic") && !document.querySelector("#partitions")) {
+  if (document.querySelector("#topic") && !document.querySelector("#partitions, #consumers")) {
     url.pathname = `${url.pathname.split("/", 3).join("/")}/config`;
     url.search = "";
   }

@@ -3,15 +3,20 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tidelog_core::activity::GroupLag;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
-    DescribeGroupRequest, DescribeGroupResponse, GroupListing, GroupMember, GroupState, Isolation,
-    ListGroupsRequest,
+    DeleteGroupRequest, DescribeGroupRequest, DescribeGroupResponse, GroupListing, GroupMember,
+    GroupState, Isolation, ListGroupsRequest,
 };
 
+use super::{connections, queues, topics};
 use crate::console::call::{Call, Outcome, Reply};
 use crate::console::chart::sparkline;
+use crate::console::command::Command;
+use crate::console::form::Form;
+use crate::console::format;
 use crate::console::offsets::{self, END, START};
 
 /// A trend compares the lag with that of this many samples ago, which is a minute.
@@ -26,7 +31,7 @@ pub(super) struct Position<'a> {
 
 pub(in crate::console) async fn list(call: &Call) -> Outcome {
     let groups = call.session.list_groups(ListGroupsRequest {}).await?.groups;
-    let (groups, pager) = call.params.search(groups, |it| &it.group_id)?;
+    let (groups, pager) = call.params.search_to_sort(groups, |it| &it.group_id)?;
     let row = |group: &GroupListing| {
         let mut row = group_json(group);
         row["lag"] = lag(&call.session, &group.group_id);
@@ -34,7 +39,7 @@ pub(in crate::console) async fn list(call: &Call) -> Outcome {
     };
     Ok(Reply::Page(
         "groups.html",
-        json!({"groups": Vec::from_iter(groups.iter().map(row)), "pager": pager}),
+        json!({"groups": call.params.sort(groups.iter().map(row), &pager), "pager": pager}),
     ))
 }
 
@@ -44,7 +49,10 @@ pub(in crate::console) fn group_json(group: &GroupListing) -> Value {
 
 /// A group's lag at the last sample, with its trend. It is null if it has not been measured.
 fn lag(session: &Session, group: &str) -> Value {
-    let topics = session.group_lag(group);
+    lag_json(&session.group_lag(group))
+}
+
+fn lag_json(topics: &BTreeMap<String, GroupLag>) -> Value {
     let mut totals = vec![0; topics.values().map(|it| it.records.len()).max().unwrap_or(0)];
     for topic in topics.values() {
         totals
@@ -70,8 +78,9 @@ fn lag(session: &Session, group: &str) -> Value {
 
 pub(in crate::console) async fn show(call: &Call) -> Outcome {
     let group = describe(call).await?;
-    let (positions, pager) =
-        call.params.search(positions(&group).into_iter().collect(), |((topic, _), _)| topic)?;
+    let (positions, pager) = call
+        .params
+        .search_to_sort(positions(&group).into_iter().collect(), |((topic, _), _)| topic)?;
     let mut items = Vec::new();
     for ((topic, partition), position) in &positions {
         let next = position.committed.map_or(START, Spec::Offset);
@@ -83,9 +92,9 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
     );
     let rows = positions.iter().zip(found.as_chunks().0).map(|(((topic, partition), position), [start, end, next])| {
         let log = start.as_ref().ok().zip(end.as_ref().ok());
-        let lag = log.zip(position.committed).map(|((start, end), committed)| {
-            end.records_from(committed.max(start.offset)).cast_signed()
-        });
+        // Without a commit, every record counts.
+        let committed = position.committed.unwrap_or(0);
+        let lag = log.map(|(start, end)| end.records_from(committed.max(start.offset)).cast_signed());
         let age = next.as_ref().ok().filter(|it| it.time_ms >= 0 && lag > Some(0)).map(|it| now.0 - it.time_ms);
         json!({
             "topic": topic, "partition": partition, "committed": position.committed, "end": log.map(|(_, end)| end.offset),
@@ -101,17 +110,29 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
         }
         false => sampled.clone(),
     };
+    let connections = connections::consumers(&call.session, "group", &group.group_id, "")
+        .await
+        .unwrap_or_default();
+    let hosts = BTreeMap::from_iter(
+        connections.iter().filter_map(|row| Some((row["member"].as_str()?, &row["address"]))),
+    );
     let members = group.members.iter().map(|member| {
         let mut assignment = BTreeMap::<_, Vec<_>>::new();
-        member.holdings.iter().for_each(|it| assignment.entry(&it.topic).or_default().push(it.partition));
-        json!({"id": member.member_id, "client": member.client_id, "instance": member.instance_id, "assignment": assignment})
+        member
+            .holdings
+            .iter()
+            .for_each(|it| assignment.entry(&it.topic).or_default().push(it.partition));
+        json!({
+            "id": member.member_id, "client": member.client_id, "instance": member.instance_id,
+            "assignment": assignment, "host": hosts.get(member.member_id.as_str()),
+        })
     });
     Ok(Reply::Page(
         "group.html",
         json!({
             "state": state_name(group.state()), "coordinator": group.coordinator.as_ref().map(|it| it.broker_id),
             "lag": sampled, "total": total, "members": Vec::from_iter(members),
-            "partitions": rows, "pager": pager,
+            "partitions": call.params.sort(rows, &pager), "pager": pager,
         }),
     ))
 }
@@ -147,4 +168,49 @@ const fn state_name(state: GroupState) -> &'static str {
         GroupState::Reconciling => "reconciling",
         _ => "empty",
     }
+}
+
+/// The groups and queues that read a topic.
+pub(in crate::console) async fn of_topic(call: &Call) -> Outcome {
+    let topic = topics::find(call).await?;
+    let row = |group: String| {
+        let mut lags = call.session.group_lag(&group);
+        lags.retain(|name, _| *name == topic.name);
+        json!({"name": group, "lag": lag_json(&lags)})
+    };
+    let (groups, pager) = call
+        .params
+        .list(call.session.groups_of_topic(&topic.name).into_iter().map(row).collect(), "name")?;
+    let queues = queues::all(&call.session).await?;
+    let queues = Vec::from_iter(
+        queues.iter().filter(|queue| queue.topic == topic.name).map(queues::queue_json),
+    );
+    let topic = topics::summary(&call.session, &topic);
+    Ok(Reply::Page(
+        "consumers.html",
+        json!({"topic": topic, "groups": groups, "pager": pager, "queues": queues}),
+    ))
+}
+
+pub(in crate::console) async fn delete_preview(call: &Call) -> Outcome {
+    let DescribeGroupResponse { group_id, offsets, members, .. } = describe(call).await?;
+    let partitions = format::counted(offsets.len(), "partition");
+    let advice = if members.is_empty() { "" } else { " Stop its members first." };
+    Form::new(
+        format!("Delete {group_id}?"),
+        "Delete group",
+        format!("/group?name={}", format::url(&group_id)),
+    )
+    .warning(format!("This deletes the group and its committed offsets for {partitions}.{advice}"))
+    .confirm(&Command::new("group delete", &group_id))
+}
+
+pub(in crate::console) async fn delete(call: &Call) -> Outcome {
+    let group = call.params.text("name");
+    call.session.delete_group(DeleteGroupRequest { group_id: group.to_owned() }).await?;
+    Reply::done(
+        "/groups".to_owned(),
+        format!("Deleted group {group}."),
+        &Command::new("group delete", group),
+    )
 }

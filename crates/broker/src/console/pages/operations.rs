@@ -87,9 +87,11 @@ pub(in crate::console) async fn transactions(call: &Call) -> Outcome {
 pub(in crate::console) async fn users(call: &Call) -> Outcome {
     let (users, pager) = call
         .params
-        .search(call.session.list_users(v1::ListUsersRequest {}).await?.users, |it| &it.name)?;
+        .search_to_sort(call.session.list_users(v1::ListUsersRequest {}).await?.users, |it| {
+            &it.name
+        })?;
     let rows = users.iter().map(|it| json!({"name": it.name, "has_password": !it.credentials.is_empty(), "tokens": it.tokens}));
-    Ok(Reply::Page("users.html", json!({"users": Vec::from_iter(rows), "pager": pager})))
+    Ok(Reply::Page("users.html", json!({"users": call.params.sort(rows, &pager), "pager": pager})))
 }
 
 pub(in crate::console) async fn acls(call: &Call) -> Outcome {
@@ -98,14 +100,14 @@ pub(in crate::console) async fn acls(call: &Call) -> Outcome {
         .into_iter()
         .filter_map(|it| Acl::try_from(it).ok())
         .map(|it| (format!("{} {}", it.principal, it.name), it));
-    let (acls, pager) = call.params.search(acls.collect(), |(text, _)| text)?;
+    let (acls, pager) = call.params.search_to_sort(acls.collect(), |(text, _)| text)?;
     let rows = acls.iter().map(|(_, it)| {
         json!({
             "principal": it.principal, "permission": it.permission.name(), "operation": it.operation.name(),
             "resource": it.resource_type.name(), "name": it.name, "pattern": it.pattern_type.name(), "host": it.host,
         })
     });
-    Ok(Reply::Page("acls.html", json!({"acls": Vec::from_iter(rows), "pager": pager})))
+    Ok(Reply::Page("acls.html", json!({"acls": call.params.sort(rows, &pager), "pager": pager})))
 }
 
 pub(in crate::console) async fn audit(call: &Call) -> Outcome {

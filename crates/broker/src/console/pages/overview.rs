@@ -2,9 +2,11 @@
 
 use serde_json::{Value, json};
 use tidelog_core::activity::ClusterActivity;
+use tidelog_core::auth::{Operation, Resource};
 use tidelog_proto::v1::{
     ClusterHealthRequest, ClusterHealthResponse, DescribeClusterRequest, HealthStatus,
 };
+use tidelog_types::BrokerId;
 
 use crate::console::call::{Call, Outcome, Reply, section};
 use crate::console::chart::chart;
@@ -13,12 +15,16 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
     let cluster = call.session.describe_cluster(DescribeClusterRequest {}).await?;
     let health = call.session.cluster_health(ClusterHealthRequest {}).await;
     let activity = health.as_ref().ok().and_then(|_| call.session.cluster_activity().ok());
+    let may_describe = call.session.is_allowed(Operation::Describe, Resource::Cluster);
     let brokers = cluster.brokers.iter().map(|broker| {
         let disk = activity.as_ref().and_then(|it| it.brokers.get(&broker.id));
-        let client = broker.addresses.iter().find(|it| it.listener == "client");
+        let address = |listener| {
+            let at = broker.addresses.iter().find(|at| at.listener == listener)?;
+            Some(format!("{}:{}", at.host, at.port))
+        };
         json!({
             "id": broker.id, "alive": broker.alive, "draining": broker.draining, "rack": broker.rack,
-            "address": client.map(|it| format!("{}:{}", it.host, it.port)), "replicas": broker.replicas,
+            "address": address("client"), "kafka": address("kafka"), "replicas": may_describe.then_some(broker.replicas),
             "is_controller": cluster.controller_id == Some(broker.id),
             "version": broker.software.as_ref().map(|it| &it.version),
             "log_bytes": disk.map(|it| it.log_bytes), "free_bytes": disk.and_then(|it| it.free_bytes),
@@ -63,4 +69,12 @@ fn charts(ClusterActivity { samples, .. }: &ClusterActivity) -> Value {
         "latency": chart(samples, &[("p50", |it| ms(it.ack_p50)), ("p99", |it| ms(it.ack_p99))], 1_000.0),
         "lag": chart(samples, &[("All groups", |it| Some(it.lag as f64))], 1_000.0),
     })
+}
+
+pub(in crate::console) async fn broker(call: &Call) -> Outcome {
+    let configuration = call.session.configuration_of(BrokerId(call.params.choice("id")?)).await?;
+    Ok(Reply::Page(
+        "broker.html",
+        json!({"id": configuration.broker_id, "toml": configuration.toml}),
+    ))
 }

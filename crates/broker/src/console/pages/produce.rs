@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use serde_json::json;
+use tidelog_core::schemas::Deleted;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::{ProduceRecordsRequest, Record, RecordHeader, produce_records_result};
 
@@ -11,7 +12,20 @@ use crate::console::command::Command;
 use crate::console::offsets::no_result;
 
 pub(in crate::console) async fn form(call: &Call) -> Outcome {
-    Ok(Reply::Page("produce.html", json!({"topic": summary(&call.session, &find(call).await?)})))
+    let topic = find(call).await?;
+    let mut subjects = Vec::from_iter(
+        call.session
+            .schemas()
+            .list("", Deleted::Hidden)
+            .await?
+            .into_iter()
+            .map(|version| version.subject),
+    );
+    subjects.dedup();
+    Ok(Reply::Page(
+        "produce.html",
+        json!({"topic": summary(&call.session, &topic), "subjects": subjects}),
+    ))
 }
 
 pub(in crate::console) async fn send(Call { session, params, .. }: &Call) -> Outcome {
@@ -24,8 +38,9 @@ pub(in crate::console) async fn send(Call { session, params, .. }: &Call) -> Out
         value: Some(bytes(value)),
     };
     let record = Record {
-        key: key.map(bytes),
-        value: value.map(bytes),
+        key: encode(session, key.map(bytes), params.text("key_schema"), "").await?,
+        value: encode(session, value.map(bytes), params.text("schema"), params.text("message"))
+            .await?,
         headers: headers.iter().map(header).collect(),
         time_ms: None,
     };
@@ -37,6 +52,12 @@ pub(in crate::console) async fn send(Call { session, params, .. }: &Call) -> Out
 
     let mut command =
         Command::new("produce", topic).option("partition", params.text("partition").trim());
+    command = command
+        .assignment("key-schema", params.text("key_schema"))
+        .assignment("schema", params.text("schema"));
+    if params.is_set("schema") {
+        command = command.option("message", params.text("message"));
+    }
     command = match value {
         // Without `--json`, each line would be a record, and a tombstone would need a key.
         _ if value.map_or(key.is_none(), |it| it.is_empty() || it.contains('\n')) => {
@@ -61,6 +82,18 @@ pub(in crate::console) async fn send(Call { session, params, .. }: &Call) -> Out
         message,
         &command,
     )
+}
+
+/// Encodes JSON with the latest version of `subject`, unless that is empty.
+async fn encode(
+    session: &Session,
+    text: Option<Bytes>,
+    subject: &str,
+    message: &str,
+) -> Result<Option<Bytes>, Error> {
+    let Some(json) = text.clone().filter(|_| !subject.is_empty()) else { return Ok(text) };
+    let message = (!message.is_empty()).then(|| message.to_owned());
+    Ok(Some(session.schemas().encode(subject, message, json).await?))
 }
 
 /// Returns the partition of each record, with its offset or its error.

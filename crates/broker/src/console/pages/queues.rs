@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tidelog_core::queues::header;
+use tidelog_core::queues::{Access, QualifiedName};
 use tidelog_core::{Error, Session, invalid};
 use tidelog_proto::v1::{
     self, DescribeQueueResponse, QueueName, QueuePartition, QueueSummary, Record,
@@ -14,7 +15,8 @@ use tidelog_types::queue::DropReason;
 use tidelog_types::{ErrorCode, queue};
 use tokio::time::{Instant, timeout};
 
-use crate::console::call::{Call, Outcome, Reply, section};
+use super::connections;
+use crate::console::call::{Call, Outcome, PAGE_ROWS, Reply, section};
 use crate::console::command::Command;
 use crate::console::format;
 use crate::console::offsets::{self, START};
@@ -47,9 +49,9 @@ pub(in crate::console) fn queue_json(summary: &QueueSummary) -> Value {
 }
 
 pub(in crate::console) async fn list(call: &Call) -> Outcome {
-    let (queues, pager) = call
-        .params
-        .search(all(&call.session).await?, |it| it.queue.as_ref().map_or("", |it| &it.name))?;
+    let (queues, pager) = call.params.search_to_sort(all(&call.session).await?, |it| {
+        it.queue.as_ref().map_or("", |it| &it.name)
+    })?;
     let row = async |summary: &QueueSummary| {
         let (queue, dead) = tokio::join!(
             describe(&call.session, summary.queue.clone()),
@@ -60,16 +62,25 @@ pub(in crate::console) async fn list(call: &Call) -> Outcome {
             "dead": dead.ok().flatten().map(|it| unfinished(&it)),
         })
     };
-    Ok(Reply::Page(
-        "queues.html",
-        json!({"rows": join_all(queues.iter().map(row)).await, "pager": pager}),
-    ))
+    let mut rows = Vec::new();
+    for page in queues.chunks(PAGE_ROWS) {
+        rows.extend(join_all(page.iter().map(&row)).await);
+    }
+    Ok(Reply::Page("queues.html", json!({"rows": call.params.sort(rows, &pager), "pager": pager})))
 }
 
 pub(in crate::console) async fn show(call: &Call) -> Outcome {
     let queue = describe(&call.session, Some(named(call))).await?;
     let summary = queue.summary.unwrap_or_default();
     let settings = summary.settings.clone().unwrap_or_default();
+    let QueueName { name, namespace } = named(call);
+    let handle = call
+        .session
+        .queues()
+        .open(&QualifiedName::new(&namespace, &name), Access::Describe)
+        .await?;
+    let rates = call.session.queue_activity(&handle);
+    let workers = connections::consumers(&call.session, "queue", &name, &namespace).await;
     let letters = async {
         let Some(dead) = dead_letters(&call.session, &summary).await? else {
             return Ok(Value::Null);
@@ -95,7 +106,9 @@ pub(in crate::console) async fn show(call: &Call) -> Outcome {
         json!({
             "queue": queue_json(&summary), "counts": counts(&queue.partitions), "dead": section(letters.await),
             "oldest_ms": queue.partitions.iter().filter_map(|it| it.oldest_time_ms).min().map(|it| call.console.core.now().0 - it),
-            "query": call.params.query(&["name", "namespace"]), "unprotected_reason": summary.unprotected_reason,
+            "query": call.params.query(&["name", "namespace"]),
+            "delivered": rates.delivered, "acked": rates.acked, "workers": workers,
+            "unprotected_reason": summary.unprotected_reason,
             "settings": {
                 "lease_ms": settings.lease_ms, "delivery_limit": settings.delivery_limit, "ordered": settings.ordered,
                 "backoff_min_ms": settings.backoff_min_ms, "backoff_max_ms": settings.backoff_max_ms,
@@ -128,7 +141,7 @@ pub(in crate::console) async fn redrive_preview(call: &Call) -> Outcome {
         "redrive.html",
         json!({
             "queue": queue_json(&summary), "count": unfinished(&dead), "now": call.console.core.now().0,
-            "query": call.params.query(&["name", "namespace"]), "command": redrive_command(call).to_string(),
+            "query": call.params.query(&["name", "namespace"]), "command": command(call, "queue redrive").to_string(),
         }),
     ))
 }
@@ -155,26 +168,27 @@ pub(in crate::console) async fn redrive(call: &Call) -> Outcome {
     };
     let message =
         format!("Moved {} back to the queue.{rest}", format::counted(moved, "dead letter"));
-    Reply::done(
-        format!("/queue?{}", call.params.query(&["name", "namespace"])),
-        message,
-        &redrive_command(call),
-    )
+    Reply::done(location(call, "/queue"), message, &command(call, "queue redrive"))
 }
 
-fn redrive_command(call: &Call) -> Command {
-    Command::new("queue redrive", call.params.text("name"))
-        .option("namespace", call.params.text("namespace"))
+/// The URL of a page about the queue or exchange that the request names.
+pub(super) fn location(call: &Call, path: &str) -> String {
+    format!("{path}?{}", call.params.query(&["name", "namespace"]))
 }
 
-fn named(call: &Call) -> QueueName {
+/// A command for the queue or exchange that the request names.
+pub(super) fn command(call: &Call, words: &str) -> Command {
+    Command::new(words, call.params.text("name")).option("namespace", call.params.text("namespace"))
+}
+
+pub(super) fn named(call: &Call) -> QueueName {
     QueueName {
         name: call.params.text("name").to_owned(),
         namespace: call.params.text("namespace").to_owned(),
     }
 }
 
-async fn describe(
+pub(super) async fn describe(
     session: &Session,
     queue: Option<QueueName>,
 ) -> Result<DescribeQueueResponse, Error> {
@@ -199,7 +213,7 @@ async fn dead_letters(
     describe(session, Some(name)).await.map(Some)
 }
 
-fn unfinished(queue: &DescribeQueueResponse) -> u64 {
+pub(super) fn unfinished(queue: &DescribeQueueResponse) -> u64 {
     queue.partitions.iter().map(|it| it.ready + it.leased + it.delayed).sum()
 }
 

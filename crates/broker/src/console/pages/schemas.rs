@@ -13,13 +13,17 @@ const LINES_MAX: usize = 5_000;
 pub(in crate::console) async fn list(call: &Call) -> Outcome {
     let all = call.session.schemas().list("", Deleted::Hidden).await?;
     let subjects = Vec::from_iter(all.chunk_by(|a, b| a.subject == b.subject));
-    let (subjects, pager) = call.params.search(subjects, |versions| &versions[0].subject)?;
+    let (subjects, pager) =
+        call.params.search_to_sort(subjects, |versions| &versions[0].subject)?;
     let rows = subjects.iter().filter_map(|versions| {
         let mut row = version_json(versions.last()?);
         row["versions"] = json!(versions.len());
         Some(row)
     });
-    Ok(Reply::Page("schemas.html", json!({"subjects": Vec::from_iter(rows), "pager": pager})))
+    Ok(Reply::Page(
+        "schemas.html",
+        json!({"subjects": call.params.sort(rows, &pager), "pager": pager}),
+    ))
 }
 
 pub(in crate::console) async fn show(call: &Call) -> Outcome {

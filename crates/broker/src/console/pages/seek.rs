@@ -35,10 +35,16 @@ async fn plan(call: &Call, group: &DescribeGroupResponse) -> Result<Value, Error
     let to = offsets::position(call.params.text("to"), call.console.core.now())?;
     let mut positions = positions(group);
     let chosen = call.params.text("topic");
+    let only = call.params.number("partition")?;
+    if chosen.is_empty() && only.is_some() {
+        return Err(invalid("choose the topic of the partition"));
+    }
     if !chosen.is_empty() {
-        positions.retain(|(topic, _), _| *topic == chosen);
+        positions.retain(|(topic, partition), _| {
+            *topic == chosen && only.is_none_or(|only| only == *partition)
+        });
         for partition in
-            offsets::partitions(&offsets::describe(&call.session, chosen).await?, None)?
+            offsets::partitions(&offsets::describe(&call.session, chosen).await?, only)?
         {
             positions.entry((chosen, partition)).or_default();
         }
@@ -74,9 +80,10 @@ fn row(reset: &Reset) -> Value {
 }
 
 fn command(call: &Call, to: &str) -> Command {
+    let scope = ["topic", "partition"].map(|name| call.params.text(name).trim()).join("/");
     Command::new("group seek", call.params.text("name"))
         .option("to", to)
-        .option("topic", call.params.text("topic"))
+        .option("topic", scope.trim_end_matches('/'))
 }
 
 pub(in crate::console) async fn apply(call: &Call) -> Outcome {

@@ -11,9 +11,10 @@ use tidelog_proto::v1::{self, ConfigValue, create_topics_result, trim_partitions
 use tidelog_types::queue::PROTECTION_CONFIG;
 
 use super::queues;
-use super::topics::{find, summary};
+use super::topics::{all_configs, find, summary};
 use crate::console::call::{Call, Outcome, PAGE_ROWS, Reply, first_error};
 use crate::console::command::Command;
+use crate::console::form::{Field, Form};
 use crate::console::format;
 use crate::console::offsets::{self, START};
 
@@ -77,7 +78,10 @@ pub(in crate::console) async fn configure(call: &Call) -> Outcome {
     first_error(response.results.into_iter().map(|it| it.error))?;
     if validate_only {
         let topic = find(call).await?;
-        let now = topic.configs.iter().find(|it| it.name == name).map(|it| &it.value);
+        let now = all_configs(&topic)
+            .into_iter()
+            .find(|config| config.name == name)
+            .map(|config| config.value);
         let confirm = json!({"now": now, "command": command.to_string()});
         return Ok(Reply::Page(
             "config.html",
@@ -205,4 +209,42 @@ async fn confirmed_topic(call: &Call) -> Result<String, Error> {
             "the topic was deleted and created again after the preview: check it and confirm again",
         )),
     }
+}
+
+pub(in crate::console) async fn add_partitions_form(call: &Call) -> Outcome {
+    let v1::TopicDescription { name, partitions, .. } = find(call).await?;
+    let text = format!(
+        "The topic has {}. Partitions cannot be removed. Keys may map to other partitions afterwards, so their \
+         new records can overtake older ones.",
+        format::counted(partitions.len(), "partition")
+    );
+    Form::new(
+        format!("Add partitions to {name}"),
+        "Add partitions",
+        format!("/topics/{name}/partitions"),
+    )
+    .warning(text)
+    .ask(vec![Field::new("number", "total", "New total")])
+}
+
+pub(in crate::console) async fn add_partitions(call: &Call) -> Outcome {
+    let topic = call.params.text("topic");
+    let partitions = call.params.number("total")?.ok_or_else(|| invalid("enter the new total"))?;
+    let request = v1::CreatePartitionsRequest {
+        topics: vec![v1::NewPartitions { topic: topic.to_owned(), partitions }],
+        ..Default::default()
+    };
+    first_error(
+        call.session
+            .create_partitions(request)
+            .await?
+            .results
+            .into_iter()
+            .map(|result| result.error),
+    )?;
+    Reply::done(
+        format!("/topics/{topic}/partitions"),
+        format!("The topic has {partitions} partitions."),
+        &Command::new("topic add-partitions", topic).option("total", &partitions.to_string()),
+    )
 }

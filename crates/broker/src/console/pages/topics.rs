@@ -1,6 +1,7 @@
 //! The list of topics, and a topic's partitions and configuration.
 
 use serde_json::{Value, json};
+use tidelog_core::admin::ConfigSpec;
 use tidelog_core::{Error, Session};
 use tidelog_proto::v1::{ConfigEntry, ConfigSource, PartitionDescription, TopicDescription};
 
@@ -10,10 +11,12 @@ use crate::console::offsets;
 
 pub(in crate::console) async fn list(call: &Call) -> Outcome {
     let (topics, pager) =
-        call.params.search(offsets::all_topics(&call.session).await?, |it| &it.name)?;
+        call.params.search_to_sort(offsets::all_topics(&call.session).await?, |it| &it.name)?;
     let names = Vec::from_iter(topics.into_iter().map(|topic| topic.name));
     let topics = offsets::describe_all(&call.session, &names, false).await?;
-    let rows = Vec::from_iter(topics.iter().flatten().map(|topic| summary(&call.session, topic)));
+    let rows = call
+        .params
+        .sort(topics.iter().flatten().map(|topic| summary(&call.session, topic)), &pager);
     Ok(Reply::Page("topics.html", json!({"topics": rows, "pager": pager})))
 }
 
@@ -25,7 +28,8 @@ pub(super) fn summary(session: &Session, topic: &TopicDescription) -> Value {
     };
     json!({
         "name": topic.name, "id": topic.id, "partitions": topic.partitions.len(),
-        "has_keys": topic.configs.iter().any(|it| ["key.index", "key.versions"].contains(&&*it.name) && it.value == "true"),
+        "has_keys": is_on(topic, "key.index") || is_on(topic, "key.versions"),
+        "is_protected": is_on(topic, "deletion.protection"),
         "replicas": topic.partitions.first().map(|it| it.replicas.len()),
         "offline": count(|it| it.leader.is_none()),
         "under_replicated": count(|it| it.alive_replicas.len() < it.replicas.len()),
@@ -41,8 +45,10 @@ pub(super) async fn find(call: &Call) -> Result<TopicDescription, Error> {
 
 pub(in crate::console) async fn partitions(call: &Call) -> Outcome {
     let topic = find(call).await?;
-    let (partitions, pager) = call.params.search(topic.partitions.iter().collect(), |_| "")?;
-    let rows = partition_rows(&call.session, &topic.name, &partitions).await?;
+    let (partitions, pager) =
+        call.params.search_to_sort(topic.partitions.iter().collect(), |_| "")?;
+    let rows =
+        call.params.sort(partition_rows(&call.session, &topic.name, &partitions).await?, &pager);
     Ok(Reply::Page(
         "partitions.html",
         json!({"topic": summary(&call.session, &topic), "partitions": rows, "pager": pager}),
@@ -77,9 +83,13 @@ pub(in crate::console) async fn config(call: &Call) -> Outcome {
             ConfigSource::Cluster => "cluster",
             _ => "default",
         };
-        json!({"name": entry.name, "value": entry.value, "source": source, "meaning": meaning(entry)})
+        let has_effect = ConfigSpec::find(&entry.name).is_none_or(ConfigSpec::has_effect);
+        json!({
+            "name": entry.name, "value": entry.value, "source": source,
+            "meaning": meaning(entry), "has_effect": has_effect,
+        })
     };
-    let configs = Vec::from_iter(topic.configs.iter().map(row));
+    let configs = Vec::from_iter(all_configs(&topic).iter().map(row));
     Ok(Reply::Page(
         "config.html",
         json!({"topic": summary(&call.session, &topic), "configs": configs}),
@@ -90,8 +100,33 @@ pub(in crate::console) async fn config(call: &Call) -> Outcome {
 fn meaning(entry: &ConfigEntry) -> Option<String> {
     match (entry.name.rsplit('.').next()?, entry.value.parse::<i64>().ok()?) {
         ("ms" | "bytes", -1 | i64::MAX) => Some("unlimited".to_owned()),
+        (_, -2) if entry.name.starts_with("local.") => Some("as the retention".to_owned()),
         ("ms", ms) => Some(format::duration(ms as f64)),
         ("bytes", bytes) => Some(format::bytes(bytes as f64)),
         _ => None,
     }
+}
+
+fn is_on(topic: &TopicDescription, name: &str) -> bool {
+    topic.configs.iter().any(|config| config.name == name && config.value == "true")
+}
+
+/// Adds the configs that have an effect, but that a description omits while they are not set.
+pub(super) fn all_configs(topic: &TopicDescription) -> Vec<ConfigEntry> {
+    let entry = |spec: &ConfigSpec| {
+        let is_implied = spec.name() == "key.index" && is_on(topic, "key.versions");
+        let value = if is_implied { "true".to_owned() } else { spec.default_value() };
+        let unset = ConfigEntry {
+            name: spec.name().to_owned(),
+            value,
+            source: ConfigSource::Default.into(),
+        };
+        topic
+            .configs
+            .iter()
+            .find(|config| config.name == spec.name())
+            .cloned()
+            .or(spec.has_effect().then_some(unset))
+    };
+    ConfigSpec::all().iter().filter_map(entry).collect()
 }

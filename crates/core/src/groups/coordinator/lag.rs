@@ -11,13 +11,18 @@ use tidelog_proto::v1::offset_spec::Spec;
 use tidelog_proto::v1::{
     ListOffsetsItem, ListOffsetsRequest, ListOffsetsResult, ListedOffset, OffsetBound, OffsetSpec,
 };
+use tidelog_state::group::Group;
+use tidelog_state::metadata::Machine;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{Gaps, GroupName, NodeId, Offset, RaftGroupId, Timestamp};
+use tidelog_types::{
+    Gaps, GroupName, NodeId, Offset, PartitionId, RaftGroupId, Timestamp, TopicId,
+};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
+use crate::groups::describe::members;
 use crate::limits;
 
 /// The interval between measurements.
@@ -86,6 +91,9 @@ impl Lag {
 pub(crate) struct Measured {
     /// The lag by consumer group and topic.
     pub(crate) lags: BTreeMap<(GroupName, String), Lag>,
+    /// The same, with all records of the assigned partitions that have no commit. The metrics omit
+    /// those: a consumer that starts at the end of an idle partition never commits, and would alert.
+    pub(crate) with_uncommitted: BTreeMap<(GroupName, String), Lag>,
     /// The number of partitions whose lag could not be measured.
     pub(crate) unknown: usize,
 }
@@ -135,12 +143,14 @@ pub(crate) async fn measure(core: Arc<Core>, cluster: Arc<Cluster>) {
 /// so that each append time is looked up only once.
 type AppendTimes = HashMap<(GroupName, RaftGroupId), (Offset, Timestamp)>;
 
-/// A consumer group's position in a partition for which it has committed an offset.
+/// A consumer group's position in a partition that it is assigned or has an offset for.
 struct Position {
     group: GroupName,
     topic: String,
     partition: RaftGroupId,
+    /// Without a commit, the log start once that is known.
     committed: Offset,
+    has_commit: bool,
     /// The range from log start to high watermark. `None` if the leader did not respond.
     retained: Option<Range<Offset>>,
     gaps: Gaps,
@@ -192,6 +202,7 @@ async fn measure_once(
         positions
     });
     let mut lags: BTreeMap<_, Lag> = BTreeMap::new();
+    let mut with_uncommitted: BTreeMap<_, Lag> = BTreeMap::new();
     times.clear();
     for position in futures_util::future::join_all(asked).await.into_iter().flatten() {
         let Some(records) = position.records() else {
@@ -205,11 +216,15 @@ async fn measure_once(
             );
         }
         let (is_overrun, appended) = (position.is_overrun(), position.appended);
-        let lag = lags.entry((position.group, position.topic)).or_default();
-        lag.add(records, appended);
-        lag.overrun += u64::from(is_overrun);
+        let key = (position.group, position.topic);
+        with_uncommitted.entry(key.clone()).or_default().add(records, appended);
+        if position.has_commit {
+            let lag = lags.entry(key).or_default();
+            lag.add(records, appended);
+            lag.overrun += u64::from(is_overrun);
+        }
     }
-    Measured { lags, unknown }
+    Measured { lags, with_uncommitted, unknown }
 }
 
 /// Returns the positions of all groups that this broker coordinates, up to `LAG_PARTITIONS_MAX`,
@@ -227,7 +242,15 @@ async fn committed_positions(
                 beyond += offsets.len();
                 continue;
             }
-            for ((topic, number), committed) in offsets {
+            let mut partitions = BTreeMap::from_iter(
+                assigned(&machine, &group).into_iter().map(|partition| (partition, None)),
+            );
+            partitions.extend(
+                offsets
+                    .into_iter()
+                    .map(|(partition, committed)| (*partition, Some(committed.offset))),
+            );
+            for ((topic, number), committed) in &partitions {
                 // Skip deleted topics. Their offsets will be removed from the group soon.
                 let Some(known) = machine.topic(*topic) else { continue };
                 let partition = RaftGroupId::new(*topic, *number);
@@ -236,11 +259,12 @@ async fn committed_positions(
                     group: name.clone(),
                     topic: known.name.to_string(),
                     partition,
-                    committed: committed.offset,
+                    committed: committed.unwrap_or_default(),
+                    has_commit: committed.is_some(),
                     retained: None,
                     gaps: Gaps::default(),
                     appended: asked
-                        .and_then(|(at, time)| (*at == committed.offset).then_some(*time)),
+                        .and_then(|(at, time)| (Some(*at) == *committed).then_some(*time)),
                 });
             }
         }
@@ -250,6 +274,18 @@ async fn committed_positions(
     beyond += positions.len().saturating_sub(limits::LAG_PARTITIONS_MAX);
     positions.truncate(limits::LAG_PARTITIONS_MAX);
     (positions, beyond)
+}
+
+/// The partitions that a group's members own.
+fn assigned(machine: &Machine, group: &Group) -> Vec<(TopicId, PartitionId)> {
+    let holdings = members(group).into_iter().flat_map(|member| member.holdings);
+    holdings
+        .filter_map(|holding| {
+            let topic = machine.topic_by_name(&holding.topic)?;
+            ((holding.partition as usize) < topic.partitions.len())
+                .then_some((topic.id, PartitionId(holding.partition)))
+        })
+        .collect()
 }
 
 /// Asks a leader for each partition's log start and high watermark, which needs no disk read.
@@ -273,6 +309,9 @@ async fn fetch_bounds(
             position.gaps = end.as_ref().map(ListedOffset::to_gaps).unwrap_or_default();
             position.retained =
                 start.and_then(offset).zip(end.and_then(offset)).map(|(start, end)| start..end);
+            if let Some(retained) = position.retained.as_ref().filter(|_| !position.has_commit) {
+                position.committed = retained.start;
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::truncate;
 use crate::auth::{Operation, Resource};
+use crate::clients::Consumer;
 use crate::coordinator::{LocalCoordinator, not_coordinator};
 use crate::groups::command_error;
 use crate::groups::coordinator::KafkaMemory;
@@ -140,6 +141,8 @@ impl<'a> LocalGroup<'a> {
     pub(super) fn record_heartbeat(&self, member: &MemberId) {
         let (id, term) = (self.led.coordinator.id(), self.led.leadership.term);
         self.session.core.sessions.record_heartbeat(id, term, &self.name, member);
+        self.session
+            .touch_consumer(Consumer::Member { group: self.name.as_str(), id: member.as_str() });
     }
 
     /// Runs `access` on the unreplicated state that the coordinator's leader keeps for Kafka

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+use super::handle::worker_of;
 use super::{Access, QueueHandle, Response};
 use crate::queues::relay::Target;
 use crate::queues::{Credit, Held, Holder, ReceiveOptions};
@@ -133,6 +134,7 @@ impl Running {
             () = session.stopped() => {}
             () = serve => {}
         }
+        session.forget_consumer(worker_of(self.handle.queue()));
         // If this fails, the leader forgets the consumer after a timeout.
         drop(self.announce(InspectOperation { detach: self.id, ..Default::default() }).await);
     }
@@ -179,6 +181,7 @@ impl Running {
 
     async fn stay_attached(&self) -> Error {
         loop {
+            self.handle.queues.session.touch_consumer(worker_of(self.handle.queue()));
             sleep(limits::HELD_RENEWAL).await;
             if let Err(error) = self.announce(self.attachment()).await
                 && !error.retriable

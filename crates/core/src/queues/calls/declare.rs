@@ -7,6 +7,7 @@ use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, FeatureLevel, GroupName, TopicId};
 use tokio::time::Instant;
 
+use super::setting_texts;
 use super::{Access, QueueHandle, Queues, Response};
 use crate::auth::{Operation, Resource};
 use crate::cluster::Cluster;
@@ -264,7 +265,8 @@ impl QueueHandle {
                 checked.dead_letter = DeadLetterTarget::Discard;
             }
             self.queues.check_settings(&queue.name, self.topic(), &checked)?;
-            let audit = Change::new("ConfigureQueue", "Queue", &queue.name, "");
+            let detail = setting_texts::differences(&queue.settings, &settings);
+            let audit = Change::new("ConfigureQueue", "Queue", &queue.name, detail);
             let machine = self.target.cluster.machine();
             let change = if keeps_target || machine.feature_level() < FeatureLevel::PROTECTION {
                 QueueChange::Configure(queue.id, Box::new(settings))
@@ -284,4 +286,13 @@ pub(super) fn check_name(what: &str, name: &QualifiedName) -> Result<(), Error> 
             "the {what} name has {bytes} bytes, but must have 1 to {NAME_BYTES_MAX}"
         ))),
     }
+}
+
+/// Accepts only the namespaces that an AMQP client can reach.
+pub(super) fn check_namespace(name: &QualifiedName) -> Result<(), Error> {
+    let is_host = |host: &str| host != "/" && host.len() <= NAME_BYTES_MAX;
+    if name.namespace.is_empty() || name.namespace.strip_prefix("vhost:").is_some_and(is_host) {
+        return Ok(());
+    }
+    Err(invalid("the namespace must be empty, or vhost:NAME for a virtual host other than /"))
 }

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{Access, Queues, Response};
+use crate::clients::Consumer;
 use crate::config::AuthorizationMode;
 use crate::queues::relay::publisher::publish;
 use crate::queues::relay::receive::{outdated, receive};
@@ -288,6 +289,7 @@ impl QueueHandle {
         check_action(&Action::Renew { lease_ms: options.lease_ms.unwrap_or_default() })?;
         let session = &self.queues.session;
         let receive = async {
+            targets.iter().for_each(|target| session.touch_consumer(worker_of(&target.queue)));
             let deadline = Instant::now() + options.wait.max(limits::QUOTA_WAIT_MAX);
             session.wait_for_quota(QuotaKey::FetchRate, deadline).await?;
             receive(targets, options).await
@@ -331,4 +333,8 @@ pub(super) fn check_action(action: &Action) -> Result<(), Error> {
         return Ok(());
     }
     Err(invalid(format!("the {what} is {ms} ms, at most {} are allowed", max.as_millis())))
+}
+
+pub(super) fn worker_of(queue: &Queue) -> Consumer<'_> {
+    Consumer::Worker { queue: &queue.name.name, namespace: &queue.name.namespace }
 }

@@ -6,13 +6,16 @@
 pub(crate) mod backup;
 mod consumer;
 mod declare;
+pub(crate) mod definitions;
 mod exchanges;
 mod handle;
 pub(crate) mod native;
 mod redrive;
 mod routes;
 mod saved;
+mod setting_texts;
 pub mod share_groups;
+pub(crate) mod topology;
 mod work;
 
 use std::sync::Arc;

@@ -48,7 +48,9 @@ pub(crate) async fn create(
     new.start = start_of(request.start.and_then(|start| start.spec))?;
     new.is_start_chosen = true;
     let dead_letters = match &new.settings.dead_letter {
-        DeadLetterTarget::Queue(name) => Some(dead_letter_queue(name, &new)?),
+        DeadLetterTarget::Queue(name) => {
+            Some(dead_letter_queue(plain_name("dead-letter queue", name)?, &new))
+        }
         _ => None,
     };
     let queues = session.queues();
@@ -68,11 +70,7 @@ pub(crate) async fn list(
     session: &Session,
     request: v1::ListQueuesRequest,
 ) -> Result<v1::ListQueuesResponse, Error> {
-    let after = name_of(request.after);
-    if !after.name.is_empty() {
-        super::declare::check_name("last queue's", &after)?;
-    }
-    let first = after.sibling(&format!("{}\0", after.name));
+    let first = page_start(request.after)?;
     let queues = session.queues().list(&first, &|_| true, LIST_QUEUES_MAX).await?;
     Ok(v1::ListQueuesResponse { queues: queues.iter().map(summary).collect() })
 }
@@ -229,6 +227,19 @@ pub(crate) fn name_of(name: Option<v1::QueueName>) -> QualifiedName {
     name.map(|it| QualifiedName::new(&it.namespace, &it.name)).unwrap_or_default()
 }
 
+pub(super) fn name_to_proto(name: &QualifiedName) -> v1::QueueName {
+    v1::QueueName { name: name.name.to_string(), namespace: name.namespace.to_string() }
+}
+
+/// The lowest name of the page that follows `after`.
+pub(super) fn page_start(after: Option<v1::QueueName>) -> Result<QualifiedName, Error> {
+    let after = name_of(after);
+    if !after.name.is_empty() {
+        super::declare::check_name("previous page's last", &after)?;
+    }
+    Ok(after.sibling(&format!("{}\0", after.name)))
+}
+
 /// Accepts a name that is also the name of its topic.
 fn plain_name(what: &str, name: &str) -> Result<QualifiedName, Error> {
     let refuse = |problem: String| {
@@ -242,11 +253,11 @@ fn plain_name(what: &str, name: &str) -> Result<QualifiedName, Error> {
         .ok_or_else(|| refuse("it has more than 240 bytes, or starts with __".to_owned()))
 }
 
-fn dead_letter_queue(name: &str, source: &NewQueue) -> Result<NewQueue, Error> {
+pub(super) fn dead_letter_queue(name: QualifiedName, source: &NewQueue) -> NewQueue {
     let mut settings = QueueSettings::default();
     settings.dedup_window_ms = Some(DEAD_LETTER_WINDOW_MS);
-    let new = NewQueue::new(plain_name("dead-letter queue", name)?, settings);
-    Ok(NewQueue { replication_factor: source.replication_factor, start: Start::Earliest, ..new })
+    let new = NewQueue::new(name, settings);
+    NewQueue { replication_factor: source.replication_factor, start: Start::Earliest, ..new }
 }
 
 fn start_of(spec: Option<Spec>) -> Result<Start, Error> {
@@ -261,7 +272,7 @@ fn start_of(spec: Option<Spec>) -> Result<Start, Error> {
     }
 }
 
-fn settings_of(name: &str, given: v1::QueueSettings) -> Result<QueueSettings, Error> {
+pub(super) fn settings_of(name: &str, given: v1::QueueSettings) -> Result<QueueSettings, Error> {
     let mut settings = QueueSettings::default();
     settings.lease_ms = given.lease_ms.filter(|ms| *ms > 0).unwrap_or(settings.lease_ms);
     settings.delivery_limit =
@@ -288,10 +299,7 @@ fn summary(handle: &QueueHandle) -> v1::QueueSummary {
         _ => String::new(),
     };
     v1::QueueSummary {
-        queue: Some(v1::QueueName {
-            name: queue.name.name.to_string(),
-            namespace: queue.name.namespace.to_string(),
-        }),
+        queue: Some(name_to_proto(&queue.name)),
         topic: handle.topic().to_owned(),
         group_id: queue.group.to_string(),
         partitions: handle.partitions(),

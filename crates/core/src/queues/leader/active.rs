@@ -192,7 +192,10 @@ impl ActiveQueue {
             Body::Leased(lease, leased) => {
                 let count = leased.records.len() as u64;
                 return match response.reply.send(Ok(leased)) {
-                    Ok(()) => cx.core.queues.delivered.add(count),
+                    Ok(()) => {
+                        self.reported.delivered += count;
+                        cx.core.queues.delivered.add(count)
+                    }
                     Err(_) => self.abandon(cx, lease),
                 };
             }
@@ -256,6 +259,7 @@ impl ActiveQueue {
         }
         if action == Action::Ack && outcome == SettleOutcome::Applied {
             cx.core.queues.acked.add(1);
+            self.reported.acked += 1;
         }
         outcome_to_proto(outcome) as u64
     }

@@ -31,6 +31,9 @@ pub(crate) struct QueueStatus {
     pub(crate) dropped_at: BTreeMap<DropReason, Instant>,
     /// When it last read a record whose key belongs in another partition.
     pub(crate) misplaced_at: Option<Instant>,
+    /// The deliveries and acks under this leader.
+    pub(crate) delivered: u64,
+    pub(crate) acked: u64,
 }
 
 impl ProgressBoard {
@@ -46,6 +49,8 @@ pub(super) struct Reported {
     misplaced: u64,
     dropped_at: BTreeMap<DropReason, Instant>,
     misplaced_at: Option<Instant>,
+    pub(super) delivered: u64,
+    pub(super) acked: u64,
 }
 
 impl Reported {
@@ -55,6 +60,8 @@ impl Reported {
             misplaced: history.misplaced,
             dropped_at: BTreeMap::new(),
             misplaced_at: None,
+            delivered: 0,
+            acked: 0,
         }
     }
 }
@@ -139,6 +146,8 @@ impl ActiveQueue {
             entries_max: self.entries_max,
             dropped_at: self.reported.dropped_at.clone(),
             misplaced_at: self.reported.misplaced_at,
+            delivered: self.reported.delivered,
+            acked: self.reported.acked,
         }
     }
 }

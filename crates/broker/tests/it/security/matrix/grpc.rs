@@ -5,6 +5,7 @@ use futures_util::stream::{self, Stream, StreamExt};
 use tidelog_proto::v1::admin_service_client::AdminServiceClient as Admin;
 use tidelog_proto::v1::broker_admin_service_client::BrokerAdminServiceClient as Brokers;
 use tidelog_proto::v1::cause_service_client::CauseServiceClient as Causes;
+use tidelog_proto::v1::connection_service_client::ConnectionServiceClient as Connections;
 use tidelog_proto::v1::group_service_client::GroupServiceClient as Groups;
 use tidelog_proto::v1::key_service_client::KeyServiceClient as Keys;
 use tidelog_proto::v1::log_service_client::LogServiceClient as Log;
@@ -16,6 +17,7 @@ use tidelog_proto::v1::remote_service_client::RemoteServiceClient as Remote;
 use tidelog_proto::v1::schema_service_client::SchemaServiceClient as Schemas;
 use tidelog_proto::v1::security_service_client::SecurityServiceClient as Security;
 use tidelog_proto::v1::topic_admin_service_client::TopicAdminServiceClient as Topics;
+use tidelog_proto::v1::topology_service_client::TopologyServiceClient as Topology;
 use tidelog_proto::v1::transaction_service_client::TransactionServiceClient as Transactions;
 use tidelog_proto::v1::*;
 use tidelog_types::acl::AclOperation::{
@@ -66,6 +68,12 @@ pub(super) async fn index_topic(cluster: &Guarded) {
     let request =
         with!(AlterConfigsRequest { topics: [TopicConfigs { topic: TOPIC.into(), configs }] });
     Admin::new(cluster.connect(1, ADMIN).await).alter_configs(request).await.unwrap();
+}
+
+pub(super) fn exchange(name: &str) -> CreateExchangeRequest {
+    CreateExchangeRequest {
+        definition: Some(with!(ExchangeDefinition { exchange: queue(name), kind: "topic" })),
+    }
 }
 
 fn append() -> KeyAppendRequest {
@@ -223,6 +231,16 @@ pub(super) fn rows() -> Vec<Row> {
         "Receive" Queues.receive(with!(ReceiveRequest { queue: queue(QUEUE) })), WORKER, Forwarded("deliveries");
         "Settle" Queues.settle(with!(SettleRequest { queue: queue(QUEUE) })), WORKER, Forwarded("outcomes");
         "Work" Queues.work(work()).first(), WORKER, Forwarded("deliveries");
+        "ListQueueDefinitions" Topology.list_queue_definitions(ListQueueDefinitionsRequest::default()), [on_queue(Describe)], Kind::Filtered(QUEUE);
+        "ConfigureQueue" Topology.configure_queue(with!(ConfigureQueueRequest { queue: queue(QUEUE), settings: [QueueSetting { name: "lease".into(), value: "30s".into() }] })),
+            [on_queue(Describe), on_queue(AlterConfigs)], Forwarded("30s");
+        "ListExchanges" Topology.list_exchanges(ListExchangesRequest::default()), [(Describe, Topic, "exchange.listed")], Kind::Filtered("listed");
+        "CreateExchange" Topology.create_exchange(exchange(&super::new_name())), [(Create, Topic, "exchange.new-*")], Forwarded("Ok(");
+        "DeleteExchange" Topology.delete_exchange(with!(DeleteExchangeRequest { exchange: queue(ABSENT) })), [(Delete, Topic, "exchange.absent")], Forwarded("Ok(");
+        "ChangeBinding" Topology.change_binding(with!(ChangeBindingRequest { exchange: queue("listed"), binding: with!(ExchangeBinding { destination: QUEUE }) })),
+            [(Read, Topic, "exchange.listed"), on_queue(Write)], Forwarded("Ok(");
+        "ListConnections" Connections.list_connections(ListConnectionsRequest::default()), describe, Forwarded("missing_broker_ids");
+        "CloseConnection" Connections.close_connection(CloseConnectionRequest { id: "1-0".into() }), alter, Forwarded("is not open");
         "ExportQueue" Backups.export_queue(with!(ExportQueueRequest { queue: queue(QUEUE) })), [on_queue(Describe)], Forwarded("lease_ms");
         "ImportQueue" Backups.import_queue(with!(ImportQueueRequest { queue: queue(ABSENT), topic: ABSENT, definition: DEFINITION })),
             [(Read, ResourceType::Topic, ABSENT), (Read, ResourceType::Group, "queue.absent")];

@@ -22,6 +22,7 @@ use tidelog_broker::config::AuthorizationMode;
 use tidelog_kafka::ApiKey;
 use tidelog_proto::v1::group_service_client::GroupServiceClient;
 use tidelog_proto::v1::queue_service_client::QueueServiceClient;
+use tidelog_proto::v1::topology_service_client::TopologyServiceClient;
 use tidelog_proto::v1::transaction_service_client::TransactionServiceClient;
 use tidelog_proto::v1::{CreateUserRequest, ListGroupsRequest};
 use tidelog_types::acl::{AclOperation, ResourceType};
@@ -189,6 +190,10 @@ async fn every_cell_is_as_documented_on_every_broker() {
     transactions.init_transactions(grpc::init_transactions()).await.unwrap();
     let mut queues = QueueServiceClient::new(cluster.connect(1, ADMIN).await);
     queues.create_queue(grpc::create_queue(QUEUE)).await.unwrap();
+    TopologyServiceClient::new(cluster.connect(1, ADMIN).await)
+        .create_exchange(grpc::exchange("listed"))
+        .await
+        .unwrap();
     amqp::prepare(&cluster).await;
     sqs::prepare(&cluster).await;
     grpc::index_topic(&cluster).await;

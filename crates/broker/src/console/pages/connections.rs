@@ -1,0 +1,96 @@
+//! The connections of clients, and closing one.
+
+use serde_json::{Value, json};
+use tidelog_core::auth::{Operation, Resource};
+use tidelog_core::{Error, Session};
+use tidelog_proto::v1::{self, ClientConnection, ListConnectionsRequest};
+use tidelog_types::ErrorCode;
+
+use crate::console::call::{Call, Outcome, Reply};
+use crate::console::command::Command;
+use crate::console::form::Form;
+
+const LIST: &str = "/operations/connections";
+
+pub(in crate::console) async fn list(call: &Call) -> Outcome {
+    let list = search(&call.session, call.params.text("q").trim()).await?;
+    // The brokers have searched already.
+    let mut params = call.params.clone();
+    params.0.remove("q");
+    let (rows, pager) = params.list(list.connections.iter().map(row).collect(), "id")?;
+    Ok(Reply::Page(
+        "connections.html",
+        json!({"rows": rows, "pager": pager, "omitted": list.omitted, "missing": list.missing_broker_ids}),
+    ))
+}
+
+pub(in crate::console) async fn close_preview(call: &Call) -> Outcome {
+    let id = call.params.text("id");
+    let found = search(&call.session, id)
+        .await?
+        .connections
+        .into_iter()
+        .find(|connection| connection.id == id);
+    let ClientConnection { listener, address, client_id, .. } =
+        found.ok_or_else(|| Error::new(ErrorCode::ResourceNotFound, "the connection has ended"))?;
+    let text = format!(
+        "This closes the {listener} connection of \"{client_id}\" from {address}. Its unacked records are \
+         delivered again, and the client may reconnect."
+    );
+    Form::new("Close the connection?", "Close connection", LIST)
+        .warning(text)
+        .confirm(&Command::new("connection close", id))
+}
+
+pub(in crate::console) async fn close(call: &Call) -> Outcome {
+    let id = call.params.text("id");
+    call.session.close_connection(v1::CloseConnectionRequest { id: id.to_owned() }).await?;
+    Reply::done(
+        LIST.to_owned(),
+        format!("Closed connection {id}."),
+        &Command::new("connection close", id),
+    )
+}
+
+/// A row for each consumer of a group or a queue, or `None` if the caller may not list connections.
+pub(super) async fn consumers(
+    session: &Session,
+    kind: &str,
+    name: &str,
+    namespace: &str,
+) -> Option<Vec<Value>> {
+    // A page that refreshes itself must not fill the audit log with denials.
+    session.is_allowed(Operation::Describe, Resource::Cluster).then_some(())?;
+    let request = ListConnectionsRequest { search: name.to_owned(), consumers_only: true };
+    let mut rows = Vec::new();
+    for connection in session.list_connections(request).await.ok()?.connections {
+        for consumer in &connection.consumers {
+            if [kind, name, namespace] == [&consumer.kind, &consumer.name, &consumer.namespace] {
+                let mut row = row(&connection);
+                row["member"] = json!(consumer.member_id);
+                rows.push(row);
+            }
+        }
+    }
+    Some(rows)
+}
+
+async fn search(session: &Session, text: &str) -> Result<v1::ListConnectionsResponse, Error> {
+    session
+        .list_connections(ListConnectionsRequest { search: text.to_owned(), consumers_only: false })
+        .await
+}
+
+fn row(connection: &ClientConnection) -> Value {
+    let consumers = connection
+        .consumers
+        .iter()
+        .map(|consumer| [&consumer.kind, &consumer.name, &consumer.namespace]);
+    json!({
+        "id": connection.id, "broker": connection.broker_id, "listener": connection.listener,
+        "address": connection.address, "tls": connection.tls, "opened": connection.opened_time_ms,
+        "principal": connection.principal, "client": connection.client_id,
+        "received": connection.received_bytes, "sent": connection.sent_bytes,
+        "consumers": Vec::from_iter(consumers),
+    })
+}

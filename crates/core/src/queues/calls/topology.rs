@@ -1,0 +1,163 @@
+//! The calls of `TopologyService` for exchanges and bindings.
+
+use prost::Message;
+use tidelog_proto::v1;
+use tidelog_state::metadata::Machine;
+use tidelog_state::queue::NAME_BYTES_MAX;
+use tidelog_types::ErrorCode;
+
+use super::Access;
+use super::declare::{check_name, check_namespace};
+use super::native::{name_of, name_to_proto, page_start};
+use crate::auth::Resource;
+use crate::queues::{
+    Binding, Destination, Exchange, ExchangeKind, HeaderMatch, QualifiedName, exchange_resource,
+};
+use crate::request::{at_most, invalid};
+use crate::{Error, Session};
+
+/// A page ends with the exchange that reaches this size.
+const PAGE_BYTES: usize = 1 << 20;
+
+pub(crate) async fn list(
+    session: &Session,
+    request: v1::ListExchangesRequest,
+) -> Result<v1::ListExchangesResponse, Error> {
+    session.check_login()?;
+    let first = page_start(request.after)?;
+    let cluster = session.core.cluster()?;
+    cluster.refresh().await?;
+    let machine = cluster.machine();
+    let visible = machine
+        .queues()
+        .exchanges_from(first)
+        .filter(|(name, _)| session.may_describe(Resource::Topic(&exchange_resource(name))));
+    let mut exchanges = Vec::new();
+    let mut bytes = 0;
+    for (name, exchange) in visible {
+        let bindings = exchange
+            .bindings
+            .iter()
+            .filter_map(|binding| visible_binding(session, &machine, name, binding));
+        let listed =
+            v1::ExchangeDefinition { bindings: bindings.collect(), ..definition(name, exchange) };
+        bytes += listed.encoded_len();
+        exchanges.push(listed);
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    Ok(v1::ListExchangesResponse { exchanges })
+}
+
+pub(crate) async fn create(
+    session: &Session,
+    request: v1::CreateExchangeRequest,
+) -> Result<v1::CreateExchangeResponse, Error> {
+    let wanted = request.definition.unwrap_or_default();
+    let name = own_name(wanted.exchange.clone())?;
+    at_most(wanted.bindings.len(), 0, "bindings")?;
+    at_most(wanted.alternate().len(), NAME_BYTES_MAX, "bytes of the alternate exchange")?;
+    let unknown = || invalid("the exchange type must be direct, fanout, topic or headers");
+    let mut new = Exchange::default();
+    new.kind = ExchangeKind::from_name(&wanted.kind).ok_or_else(unknown)?;
+    new.durable = wanted.durable;
+    new.auto_delete = wanted.auto_delete;
+    new.internal = wanted.internal;
+    new.alternate.clone_from(&wanted.alternate);
+    if definition(&name, &*session.queues().declare_exchange(&name, new).await?) != wanted {
+        let message = format!("exchange {name} already exists with another type or other settings");
+        return Err(Error::new(ErrorCode::DuplicateResource, message));
+    }
+    Ok(v1::CreateExchangeResponse {})
+}
+
+pub(crate) async fn delete(
+    session: &Session,
+    request: v1::DeleteExchangeRequest,
+) -> Result<v1::DeleteExchangeResponse, Error> {
+    session.queues().delete_exchange(&own_name(request.exchange)?).await?;
+    Ok(v1::DeleteExchangeResponse {})
+}
+
+pub(crate) async fn change_binding(
+    session: &Session,
+    request: v1::ChangeBindingRequest,
+) -> Result<v1::ChangeBindingResponse, Error> {
+    let source = name_of(request.exchange);
+    let given = request.binding.unwrap_or_default();
+    let target = source.sibling(&given.destination);
+    check_name("exchange", &source)?;
+    check_name("destination", &target)?;
+    check_namespace(&source)?;
+    at_most(given.routing_key.len(), NAME_BYTES_MAX, "bytes of the routing key")?;
+    let queues = session.queues();
+    let destination = if given.to_exchange {
+        Destination::Exchange(given.destination)
+    } else {
+        Destination::Queue(queues.open(&target, Access::Describe).await?.queue().id)
+    };
+    let mut binding = Binding::new(destination, &given.routing_key);
+    binding.header_match = if given.match_any { HeaderMatch::Any } else { HeaderMatch::All };
+    binding
+        .headers
+        .extend(given.headers.into_iter().map(|header| (header.name, header.value.map(Vec::from))));
+    if request.remove {
+        queues.unbind(&source, binding).await?;
+    } else {
+        queues.bind(&source, binding).await?;
+    }
+    Ok(v1::ChangeBindingResponse {})
+}
+
+/// Checks the name of an exchange that users may create and delete.
+fn own_name(name: Option<v1::QueueName>) -> Result<QualifiedName, Error> {
+    let name = name_of(name);
+    check_name("exchange", &name)?;
+    check_namespace(&name)?;
+    if name.name.starts_with("amq.") {
+        return Err(invalid(format!("exchange name {name} has the reserved prefix 'amq.'")));
+    }
+    Ok(name)
+}
+
+fn definition(name: &QualifiedName, exchange: &Exchange) -> v1::ExchangeDefinition {
+    v1::ExchangeDefinition {
+        exchange: Some(name_to_proto(name)),
+        kind: exchange.kind.name().to_owned(),
+        durable: exchange.durable,
+        auto_delete: exchange.auto_delete,
+        internal: exchange.internal,
+        alternate: exchange.alternate.clone(),
+        bindings: Vec::new(),
+    }
+}
+
+/// Returns `None` if the caller may not describe the destination.
+fn visible_binding(
+    session: &Session,
+    machine: &Machine,
+    source: &QualifiedName,
+    binding: &Binding,
+) -> Option<v1::ExchangeBinding> {
+    let (destination, resource) = match &binding.destination {
+        Destination::Exchange(name) => (name.clone(), exchange_resource(&source.sibling(name))),
+        Destination::Queue(id) => {
+            let queue = machine.queues().get(*id)?;
+            (queue.name.name.to_string(), machine.topic(queue.topic)?.name.to_string())
+        }
+        _ => return None,
+    };
+    let headers = binding
+        .headers
+        .clone()
+        .into_iter()
+        .map(|(name, value)| v1::BindingHeader { name, value: value.map(Into::into) });
+    session.may_describe(Resource::Topic(&resource)).then(|| v1::ExchangeBinding {
+        destination,
+        to_exchange: matches!(binding.destination, Destination::Exchange(_)),
+        routing_key: binding.routing_key.clone(),
+        headers: headers.collect(),
+        match_any: binding.header_match == HeaderMatch::Any,
+    })
+}
