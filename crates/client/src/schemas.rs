@@ -136,6 +136,14 @@ impl Schemas {
         self.submit(subject, schema, true).await.map(drop)
     }
 
+    /// Like [`Schemas::check`], and returns the subject's version that has an equivalent schema, if any.
+    ///
+    /// # Errors
+    /// As for [`Schemas::register`].
+    pub async fn find(&self, subject: &str, schema: &Schema) -> Result<Option<u32>, Error> {
+        Ok(Some(self.submit(subject, schema, true).await?.version).filter(|version| *version > 0))
+    }
+
     async fn submit(
         &self,
         subject: &str,

@@ -69,13 +69,9 @@ impl Admin {
 
     /// Fills in the lag of each partition.
     async fn fill_lag(&self, partitions: &mut [GroupPartition]) {
-        // Skip partitions whose owner has not committed an offset yet. A partition with neither an
-        // owner nor a committed offset was created while the group had no members. The group will
-        // read it from the start, so its lag is measured from there.
-        let is_measured = |it: &&mut GroupPartition| it.committed.is_some() || it.member.is_none();
-        let partitions: Vec<_> = partitions.iter_mut().filter(is_measured).collect();
+        // A partition without a committed offset is measured from its start.
         let mut items = Vec::new();
-        for partition in &partitions {
+        for partition in &*partitions {
             let next = partition.committed.as_ref().map_or(Offset::ZERO, |it| it.offset);
             // The order matters: first look up when the group's next record was appended, and then
             // the high watermark. Otherwise, if a record arrived between the two lookups, the group
@@ -104,7 +100,10 @@ impl Admin {
                 let next = partition.committed.as_ref().map_or(start, |it| it.offset);
                 let records = end.records_from(next.max(start));
                 let time = time.map(|time| if records == 0 { Duration::ZERO } else { time });
-                let deleted_records = end.gaps.records_in(next..start);
+                // An owner without a commit may have joined after the deletion.
+                let has_position = partition.committed.is_some() || partition.member.is_none();
+                let deleted_records =
+                    if has_position { end.gaps.records_in(next..start) } else { 0 };
                 Ok(GroupLag { high_watermark: end.offset, records, deleted_records, time })
             });
             partition.lag = Some(lag);

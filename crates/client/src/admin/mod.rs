@@ -9,6 +9,7 @@
 
 mod brokers;
 mod cluster;
+mod connections;
 mod controller;
 pub(crate) mod decode;
 mod features;
@@ -43,6 +44,7 @@ use tonic::{Response, Status};
 
 pub use brokers::{PlannedLoad, PlannedMove, Rebalance};
 pub use cluster::{BrokerDescription, BrokerSoftware, ClusterDescription, Listener};
+pub use connections::{ClientConnection, ConnectionConsumer, ConnectionList};
 pub use features::{FeatureDescription, Finalized};
 pub use group_description::{
     GroupDescription, GroupLag, GroupPartition, GroupState, GroupSummary, MemberDescription,

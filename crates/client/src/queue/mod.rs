@@ -24,7 +24,9 @@
 
 mod admin;
 mod backup;
+mod definition;
 mod delivery;
+mod exchange;
 mod message;
 mod prefetch;
 mod worker;
@@ -39,7 +41,9 @@ use tokio::sync::OnceCell;
 pub(crate) use self::admin::list;
 pub use self::admin::{NewQueue, QueueDescription, QueueProgress, QueueSettings, QueueSummary};
 pub use self::backup::{Checkpoint, ExportedQueue, Lane, Unfinished};
+pub use self::definition::{ConfiguredQueue, QueueChange, QueueDefinition};
 pub use self::delivery::{Action, Job, Outcome, Receipt};
+pub use self::exchange::{Binding, Destination, Exchange, ExchangeDescription, ExchangeSettings};
 pub use self::message::{Message, Sent};
 pub use self::worker::{Worker, WorkerStats};
 use crate::cluster::{ANY_BROKER, Cluster, PreferredBroker, Timeouts};
@@ -134,6 +138,15 @@ macro_rules! call {
     }};
 }
 use call;
+
+/// Calls a method of the topology service.
+macro_rules! topology {
+    ($calls:expr, $method:ident, $request:expr) => {{
+        use tidelog_proto::v1::topology_service_client::TopologyServiceClient as Stub;
+        $crate::queue::call!($calls, Stub::$method, $request, std::time::Duration::ZERO)
+    }};
+}
+use topology;
 
 fn offset(wire: i64) -> Result<Offset, Error> {
     crate::admin::decode::offset(ANY_BROKER, wire)
