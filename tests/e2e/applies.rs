@@ -108,7 +108,7 @@ async fn a_file_is_applied_once_and_then_nothing_differs() {
     let items = applied["items"].as_array().unwrap();
     assert_eq!(items.len(), expected.len(), "{applied}");
     assert!(items.iter().all(|item| item["applied"] == true), "{applied}");
-    let taken = json!({"topic": TOPIC, "setting": "retention.bytes", "cluster": "100",
+    let taken = json!({"kind": "topic", "name": TOPIC, "topic": TOPIC, "setting": "retention.bytes", "cluster": "100",
                        "file": null, "effective": "-1", "applied": true});
     assert!(items.contains(&taken), "{applied}");
 

@@ -5,9 +5,9 @@ use clap::{Parser, Subcommand};
 pub use crate::terminal::BasicOptions as Globals;
 
 use crate::commands::{
-    acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, mirror, partition,
-    produce, queue, quota, remote, schema, security, server, tail, token, topic, transaction, user,
-    why,
+    acl, apply, cluster, connections, consume, context, debug, doctor, dump, exchange, group, key,
+    man, mirror, partition, produce, queue, quota, remote, schema, security, server, tail, token,
+    topic, transaction, user, why,
 };
 use crate::lab::{bench, demo, local};
 use crate::terminal;
@@ -50,9 +50,9 @@ pub(crate) enum Command {
     /// Create, list, describe, configure and delete topics
     #[command(subcommand)]
     Topic(TopicSubcommand),
-    /// Create and update topics to match those declared in a TOML file
+    /// Create and update topics, queues, schemas, users and more to match TOML files
     Apply(apply::ApplyArgs),
-    /// Show how the cluster's topics differ from those declared in a TOML file
+    /// Show how the cluster differs from TOML files
     Diff(apply::DiffArgs),
     /// Produce records from stdin, one value per line
     Produce(produce::ProduceArgs),
@@ -66,6 +66,12 @@ pub(crate) enum Command {
     /// Manage queues, and send and receive their records
     #[command(subcommand)]
     Queue(queue::QueueCommand),
+    /// Manage AMQP exchanges and their bindings
+    #[command(subcommand)]
+    Exchange(exchange::ExchangeCommand),
+    /// List clients' connections and consumers, and close a connection
+    #[command(subcommand)]
+    Connection(connections::ConnectionCommand),
     /// Read a topic by key, and append on a condition
     #[command(subcommand)]
     Key(key::KeyCommand),

@@ -49,7 +49,7 @@ mod terminal;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use clap::error::ContextValue;
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser};
 use tidelog_broker::logging::escape_controls;
 
@@ -61,9 +61,9 @@ pub use terminal::{
 
 use args::{Cli, Command, TopicSubcommand};
 use commands::{
-    acl, apply, cluster, consume, context, debug, doctor, dump, group, key, man, mirror, partition,
-    produce, queue, quota, remote, schema, security, server, tail, token, topic, transaction, user,
-    version, why,
+    acl, apply, cluster, connections, consume, context, debug, doctor, dump, exchange, group, key,
+    man, mirror, partition, produce, queue, quota, remote, schema, security, server, tail, token,
+    topic, transaction, user, version, why,
 };
 use lab::bench;
 use terminal::secret::hide_tokens;
@@ -72,7 +72,7 @@ use terminal::{block_on, ignored_variables, report, warn};
 /// Parses this process's arguments, runs the command, and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = Cli::try_parse().unwrap_or_else(|error| escape_arguments(error).exit());
+    let cli = Cli::try_parse().unwrap_or_else(|error| escape_arguments(suggest_from(error)).exit());
     let color = cli.globals.color();
     // Warn about unknown `TIDELOG_*` environment variables, except when starting a broker. A broker
     // reports them in its own log, which may be JSON.
@@ -107,6 +107,8 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         }
         Command::Tail(args) => block_on(tail::run(globals, &args)),
         Command::Queue(command) => queue::run(globals, command),
+        Command::Exchange(command) => block_on(exchange::run(globals, command)),
+        Command::Connection(command) => block_on(connections::run(globals, command)),
         Command::Key(command) => block_on(key::run(globals, command)),
         Command::Schema(command) => block_on(schema::run(globals, command)),
         Command::Why(args) => block_on(why::run(globals, &args)),
@@ -145,6 +147,17 @@ fn escape_arguments(mut error: clap::Error) -> clap::Error {
     });
     for (kind, text) in quoted.collect::<Vec<_>>() {
         error.insert(kind, ContextValue::String(text));
+    }
+    error
+}
+
+/// In rpk and kcat, `-o` is the offset to consume from.
+fn suggest_from(mut error: clap::Error) -> clap::Error {
+    let quoted = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let is_consume = std::env::args_os().any(|argument| argument == "consume");
+    if is_consume && quoted(ContextKind::InvalidArg).starts_with("--output") {
+        let tip = "-o is the output format; to choose the offset, use --from, as in --from start";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
 }

@@ -30,7 +30,9 @@ def sites(pytestconfig, tmp_path_factory, tmp_path):
                 "east-ca.pem": source.client.ca.cert,
                 "mirror.password": tmp_path / "mirror.password",
             }
-            (target.folder / f"{name}.toml").write_text(code_blocks("mirrors.md#A second site", real)[1])
+            (target.folder / f"{name}.toml").write_text(
+                code_blocks("mirrors.md#A second site", real)[1]
+            )
             shell(
                 tmp_path,
                 east.binary,

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
+from urllib.request import Request, urlopen
 
 import grpc
 import pytest
@@ -224,3 +225,37 @@ def test_full_validation_refuses_a_payload_that_does_not_match(
     with raises(KafkaError.INVALID_RECORD):
         produce(rdkafka, topic, good[:PREFIX_BYTES] + form.mismatch)
     assert produce(rdkafka, topic, good) == [0]
+
+
+@each_format
+def test_produce_encodes_json_for_confluents_deserializers(
+    form, registry, reader, rdkafka, cli, topic
+):
+    form.serializer(registry)(form.order, value_of(topic))
+    cli.run("topic", "config", topic, "--set", "value.schema.validation=full")
+    lines = json.dumps(ORDER) + '\n{"id": 7, "item": 8}\n'
+    assert "line 2: the value does not match" in cli.error(
+        "produce", topic, "--schema", stdin=lines
+    )
+    [record] = rdkafka.consume(topic, 1)
+    assert form.deserializer(reader)(record.value, value_of(topic)) == form.order
+
+
+def test_produce_encodes_a_key_a_nested_message_and_a_tombstone(registry, cli, topic):
+    line = order_pb.Invoice.Line
+    value = ProtobufSerializer(line, registry)(line(**LINE), value_of(topic))
+    key = AvroSerializer(registry, '"long"')(7, value_of(f"{topic}-id"))
+    flags = ("--json", "--schema", "--message", "Invoice.Line", f"--key-schema={topic}-id-value:1")
+    cli.run(
+        "produce", topic, *flags, stdin=json.dumps([{"key": 7, "value": it} for it in (LINE, None)])
+    )
+    assert [(record.key, record.value) for record in cli.consume(topic)] == [
+        (key, value),
+        (key, None),
+    ]
+
+
+def test_a_request_may_start_with_a_byte_order_mark(cluster, subject):
+    url = f"http://{cluster.listeners['registry'][1]}/subjects/{subject}/versions"
+    body = json.dumps({"schema": '"int"'}).encode("utf-8-sig")
+    assert json.load(urlopen(Request(url, body, {"content-type": "application/json"})))["id"]

@@ -192,7 +192,18 @@ impl Directory {
         } else {
             ("seeds", all.filter(|it| it.id != id).map(internal).collect())
         };
-        let data_dir = Value::from(self.broker_dir(id).join("data").display().to_string());
+        // The folder of a broker on another host is copied there and then deleted, so it must hold no data.
+        let is_local = broker.host == "localhost"
+            || broker.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
+        let is_shared =
+            self.manifest.brokers.iter().any(|other| other.id != id && other.host == broker.host);
+        let data_dir = Value::from(if is_local {
+            self.broker_dir(id).join("data").display().to_string()
+        } else if is_shared {
+            format!("/var/lib/tidelog-{id}")
+        } else {
+            "/var/lib/tidelog".to_owned()
+        });
         let mut text = format!(
             "# Broker {id} of cluster {}. Update the paths if you move this directory.\n\
              broker_id = {id}\ndata_dir = {data_dir}\n{key} = {}\n",

@@ -73,6 +73,7 @@ fn brokers_get_the_hash_of_the_current_admin_token() {
     let first = TokenHash::of(&read("clients/admin/token")).to_string();
     assert_eq!(read("broker-1/admin-token.sha256"), first);
     assert!(read("broker-1/tidelog.toml").contains(&first));
+    assert!(read("broker-1/tidelog.toml").contains("data_dir = \"/var/lib/tidelog\""));
     assert_eq!(settings(&directory, 1).security_warnings(), Vec::<String>::new());
 
     let file = directory.admin_token_file();

@@ -1,12 +1,13 @@
 //! `tidelog schema`: manages the schema registry.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
+use tidelog_broker::config::{read_text, read_text_from};
 use tidelog_client::ErrorCode;
 use tidelog_client::schemas::{
     Compatibility, Registered, RegistryMode, Schema, SchemaFormat, SchemaId, Schemas, Setting,
@@ -129,8 +130,13 @@ pub(crate) async fn run(globals: &Globals, command: SchemaCommand) -> Result<Exi
     };
     match command {
         SchemaCommand::Register(args) => {
-            let (subject, (id, version)) =
-                (&args.subject, schemas.register(&args.subject, &args.schema()?).await?);
+            let (subject, (id, version)) = (
+                &args.subject,
+                schemas
+                    .register(&args.subject, &args.schema()?)
+                    .await
+                    .map_err(|error| args.locate(error))?,
+            );
             let item = json!({"subject": subject, "schema_version": version, "id": id.0});
             report(
                 "schema.register",
@@ -140,7 +146,10 @@ pub(crate) async fn run(globals: &Globals, command: SchemaCommand) -> Result<Exi
         }
         SchemaCommand::Check { submitted, must_exist } => {
             let subject = &submitted.subject;
-            schemas.check(subject, &submitted.schema()?).await?;
+            schemas
+                .check(subject, &submitted.schema()?)
+                .await
+                .map_err(|error| submitted.locate(error))?;
             // A first version passes the check, and so does any schema for a misspelt subject.
             let exists = match schemas.version(subject, None).await {
                 Ok(_) => true,
@@ -283,20 +292,26 @@ fn print_lines(lines: impl Iterator<Item = String>) -> io::Result<()> {
 }
 
 impl Submitted {
+    /// Names the file in an error about its text.
+    fn locate(&self, error: tidelog_client::Error) -> Failure {
+        match Failure::from(error) {
+            failure if failure.is(ErrorCode::InvalidSchema) => {
+                failure.at(|message| format!("{}: {message}", self.file.display()))
+            }
+            failure => failure,
+        }
+    }
+
     fn schema(&self) -> Result<Schema, Failure> {
-        let by_extension = || match self.file.extension()?.to_ascii_lowercase().to_str()? {
-            "avsc" => Some(SchemaFormat::Avro),
-            "json" => Some(SchemaFormat::Json),
-            "proto" => Some(SchemaFormat::Protobuf),
-            _ => None,
-        };
         let unknown = || {
             Failure::usage(
                 "the file's name does not show the schema's type: add --type avro, json or protobuf",
             )
         };
-        let mut schema =
-            Schema::new(self.format.or_else(by_extension).ok_or_else(unknown)?, read(&self.file)?);
+        let mut schema = Schema::new(
+            self.format.or_else(|| format_of(&self.file)).ok_or_else(unknown)?,
+            read(&self.file)?,
+        );
         for reference in &self.references {
             let malformed = || {
                 Failure::usage(format!(
@@ -304,35 +319,44 @@ impl Submitted {
                 ))
             };
             let (name, target) = reference.rsplit_once('=').ok_or_else(malformed)?;
-            let versioned = target
-                .rsplit_once(':')
-                .and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
-            let (subject, version) = versioned.unwrap_or((target, 0));
-            schema = schema.reference(name, subject, version);
+            let (subject, version) = split_version(target);
+            schema = schema.reference(name, subject, version.unwrap_or(0));
         }
         Ok(schema)
     }
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
-    let unreadable = |why: &dyn std::fmt::Display| {
-        Failure::usage(format!("cannot read {}: {why}", path.display()))
-    };
-    let source: Box<dyn Read> = match path == Path::new("-") {
-        true => Box::new(io::stdin()),
-        false => Box::new(std::fs::File::open(path).map_err(|err| unreadable(&err))?),
-    };
-    let mut bytes = Vec::new();
-    source
-        .take(SCHEMA_BYTES_MAX as u64 + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|err| unreadable(&err))?;
-    if bytes.len() > SCHEMA_BYTES_MAX {
-        return Err(unreadable(&format_args!(
-            "a schema can have at most {SCHEMA_BYTES_MAX} bytes"
-        )));
+/// Each format with the extension of its files.
+pub(crate) const EXTENSIONS: [(SchemaFormat, &str); 3] =
+    [(SchemaFormat::Avro, "avsc"), (SchemaFormat::Json, "json"), (SchemaFormat::Protobuf, "proto")];
+
+pub(crate) fn format_of(path: &Path) -> Option<SchemaFormat> {
+    let extension = path.extension()?;
+    EXTENSIONS
+        .into_iter()
+        .find(|(_, known)| extension.eq_ignore_ascii_case(known))
+        .map(|(format, _)| format)
+}
+
+/// Splits `SUBJECT[:VERSION]`.
+pub(crate) fn split_version(text: &str) -> (&str, Option<u32>) {
+    let versioned = text
+        .rsplit_once(':')
+        .and_then(|(subject, version)| Some((subject, Some(version.parse().ok()?))));
+    versioned.unwrap_or((text, None))
+}
+
+/// Reads a schema from a file, or from stdin for `-`.
+pub(crate) fn read(path: &Path) -> Result<String, Failure> {
+    let unreadable = |why: String| Failure::usage(format!("cannot read {}: {why}", path.display()));
+    let text = if path == Path::new("-") { read_text_from(io::stdin()) } else { read_text(path) };
+    match text.map_err(|err| unreadable(err.to_string()))? {
+        text if text.len() > SCHEMA_BYTES_MAX => {
+            Err(unreadable(format!("a schema can have at most {SCHEMA_BYTES_MAX} bytes")))
+        }
+        text if text.contains('\0') => {
+            Err(unreadable("it is not UTF-8: save it in that encoding".to_owned()))
+        }
+        text => Ok(text),
     }
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| unreadable(&"it is not UTF-8: save it in that encoding"))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }

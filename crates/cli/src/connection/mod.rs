@@ -4,6 +4,7 @@ mod errors;
 pub(crate) mod offsets;
 mod topics;
 mod unconfirmed;
+mod wrong_port;
 
 use std::sync::Once;
 use std::time::Duration;
@@ -63,7 +64,15 @@ pub(crate) async fn connect_in_rack(globals: &Globals, rack: &str) -> Result<Cli
     static WARNED: Once = Once::new();
     WARNED.call_once(|| target.warnings().for_each(|warning| warn(globals.color(), warning)));
     let builder = Access::to(&target, globals)?.configure(builder);
-    builder.connect().await.map_err(|error| match error {
+    let connected = builder.connect().await;
+    if let Err(Error::Unreachable { tried }) = &connected
+        && let Some(first) = tried.first()
+        && wrong_port::speaks_kafka(&first.address).await
+    {
+        return Err(Failure::new(format!("{} is a Kafka listener", first.address))
+            .next_step("pass the broker's client address, whose default port is 7071"));
+    }
+    connected.map_err(|error| match error {
         Error::Credentials { .. } | Error::CredentialsNeedTls { .. } => {
             Failure::from(error).exit(Exit::Usage)
         }

@@ -19,6 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["identity"],
     &["startup_error"],
     &["auth"],
+    &["clients"],
     &["tls"],
     // The partition layer.
     &["cluster"],

@@ -1,4 +1,4 @@
-//! The admin requests of `apply`: describe the topics, validate the changes, and apply them.
+//! The admin requests for topics: describe the topics, validate the changes, and apply them.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,14 @@ use tidelog_client::admin::{ConfigEntry, ConfigSource, NewTopic, TopicDescriptio
 use tidelog_client::{Client, Error};
 use tidelog_types::TopicName;
 
-use super::difference::{Difference, Existing, Pair};
+use super::difference::{Existing, Pair};
 use super::file::Declared;
+use super::plan::Changes;
 use super::reset::Inherited;
-use crate::terminal::{Failure, Outcomes};
+use crate::terminal::Failure;
 
 /// Brokers reject a request that names more topics than this.
-const CALL_TOPICS_MAX: usize = 100;
+pub(super) const CALL_TOPICS_MAX: usize = 100;
 
 /// Pairs each declared topic with its current state in the cluster, in file order.
 pub(super) async fn fetch_pairs(
@@ -67,44 +68,38 @@ pub(super) async fn check(client: &Client, pairs: &[Pair]) -> Result<(), Failure
 pub(super) async fn change(
     client: &Client,
     pairs: &[Pair],
-) -> Result<(Vec<Difference>, Outcomes), Failure> {
-    let mut changes = Changes::default();
+    changes: &mut Changes,
+) -> Result<(), Failure> {
     let admin = client.admin();
     for new in new_topics(pairs).chunks(CALL_TOPICS_MAX) {
         let topics = new.iter().map(|pair| new_topic(&pair.declared));
         let results = admin.create_topics(topics).await?;
         for (pair, (_, result)) in new.iter().zip(results) {
-            changes.record(pair, pair.creation(), result.map(drop));
+            changes.record(
+                pair.creation(),
+                result.map(drop).map_err(|error| with_location(pair, error)),
+            );
         }
     }
     for pair in pairs.iter().filter(|pair| pair.existing.is_some()) {
         let name = &pair.declared.name;
         if let Some((current, wanted)) = pair.more_partitions() {
             let result = admin.create_partitions(name, wanted).await;
-            changes.record(pair, vec![pair.partitions_difference(current, wanted)], result);
+            changes.record(
+                vec![pair.partitions_difference(current, wanted)],
+                result.map_err(|error| with_location(pair, error)),
+            );
         }
         let configs = pair.config_changes();
         if !configs.is_empty() {
             let result = admin.alter_configs(name, configs).await;
-            changes.record(pair, pair.config_differences(), result);
+            changes.record(
+                pair.config_differences(),
+                result.map_err(|error| with_location(pair, error)),
+            );
         }
     }
-    Ok((changes.differences, changes.outcomes))
-}
-
-/// The results of the changes that `apply` has attempted so far, both successful and failed.
-#[derive(Default)]
-struct Changes {
-    differences: Vec<Difference>,
-    outcomes: Outcomes,
-}
-
-impl Changes {
-    fn record(&mut self, pair: &Pair, of: Vec<Difference>, result: Result<(), Error>) {
-        let applied = result.is_ok();
-        self.differences.extend(of.into_iter().map(|difference| difference.applied(applied)));
-        self.outcomes.record(result.map_err(|error| with_location(pair, error)));
-    }
+    Ok(())
 }
 
 fn new_topics(pairs: &[Pair]) -> Vec<&Pair> {

@@ -10,12 +10,23 @@ use crate::commands::topic::normalize;
 /// # Errors
 /// A description of the first value that cannot be a config value.
 pub(super) fn flatten(key: &str, value: &Value) -> Result<Vec<(String, String)>, String> {
+    Ok(texts(key, value)?
+        .into_iter()
+        .map(|(key, value)| {
+            let value = normalize(&key, &value);
+            (key, value)
+        })
+        .collect())
+}
+
+/// Like [`flatten`], with the values as they are written.
+pub(super) fn texts(key: &str, value: &Value) -> Result<Vec<(String, String)>, String> {
     let Some(table) = value.as_table().filter(|table| !table.is_empty()) else {
-        return Ok(vec![(key.to_owned(), normalize(key, &text(key, value)?))]);
+        return Ok(vec![(key.to_owned(), text(key, value)?)]);
     };
     let mut configs = Vec::new();
     for (rest, value) in table {
-        configs.extend(flatten(&format!("{key}.{rest}"), value)?);
+        configs.extend(texts(&format!("{key}.{rest}"), value)?);
     }
     Ok(configs)
 }

@@ -30,7 +30,11 @@ pub(super) struct Pair {
 /// One setting that differs between the file and the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Difference {
-    topic: String,
+    kind: &'static str,
+    name: String,
+    /// The name again, if the resource is a topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    topic: Option<String>,
     /// The name of the setting: `partitions`, `replication_factor`, or a config name. It is the
     /// word `topic` if the whole topic is missing from the cluster.
     setting: String,
@@ -46,12 +50,22 @@ pub(super) struct Difference {
     applied: Option<bool>,
 }
 
-pub(super) const COLUMNS: &[Column] = &[
-    Column::text("TOPIC"),
-    Column::text("SETTING"),
-    Column::text("CLUSTER"),
-    Column::text("FILE"),
-];
+/// The table's columns. The first shows a topic by its name, and any other resource as `KIND/NAME`.
+pub(super) fn columns(differences: &[Difference]) -> &'static [Column] {
+    const fn after(first: &'static str) -> [Column; 4] {
+        [
+            Column::text(first),
+            Column::text("SETTING"),
+            Column::text("CLUSTER"),
+            Column::text("FILE"),
+        ]
+    }
+    if differences.iter().all(|difference| difference.topic.is_some()) {
+        &const { after("TOPIC") }
+    } else {
+        &const { after("RESOURCE") }
+    }
+}
 
 impl Pair {
     /// Returns all settings of this topic that differ between the file and the cluster.
@@ -153,14 +167,13 @@ impl Pair {
         cluster: Option<impl ToString>,
         file: Option<impl ToString>,
     ) -> Difference {
-        Difference {
-            topic: self.declared.name.to_string(),
-            setting: setting.to_owned(),
-            cluster: cluster.map(|value| value.to_string()),
-            file: file.map(|value| value.to_string()),
-            effective: None,
-            applied: None,
-        }
+        Difference::new(
+            "topic",
+            self.declared.name.as_str(),
+            setting,
+            cluster.map(|value| value.to_string()),
+            file.map(|value| value.to_string()),
+        )
     }
 
     /// Returns an error with one line for each difference that `apply` cannot resolve: fewer
@@ -192,6 +205,25 @@ impl Pair {
 }
 
 impl Difference {
+    pub(super) fn new(
+        kind: &'static str,
+        name: &str,
+        setting: &str,
+        cluster: Option<String>,
+        file: Option<String>,
+    ) -> Self {
+        Self {
+            kind,
+            name: name.to_owned(),
+            topic: (kind == "topic").then(|| name.to_owned()),
+            setting: setting.to_owned(),
+            cluster,
+            file,
+            effective: None,
+            applied: None,
+        }
+    }
+
     /// Records whether the change was applied.
     pub(super) fn applied(mut self, applied: bool) -> Self {
         self.applied = Some(applied);
@@ -200,9 +232,14 @@ impl Difference {
 
     /// Returns the table row.
     pub(super) fn cells(&self) -> Vec<String> {
-        let Self { topic, setting, cluster, file, effective, .. } = self;
+        let Self { kind, name, topic, setting, cluster, file, effective, .. } = self;
         let file = file.clone().or_else(|| effective.as_ref().map(ToString::to_string));
-        vec![topic.clone(), setting.clone(), or_dash(cluster.as_ref()), or_dash(file)]
+        vec![
+            topic.clone().unwrap_or_else(|| format!("{kind}/{name}")),
+            setting.clone(),
+            or_dash(cluster.as_ref()),
+            or_dash(file),
+        ]
     }
 }
 

@@ -1,4 +1,4 @@
-//! Parses the TOML file that declares topics.
+//! Parses one TOML file, and validates its topics. The other tables have their own modules.
 //!
 //! ```toml
 //! [[topic]]
@@ -14,17 +14,21 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use tidelog_broker::config::{read_text, read_text_from};
 use tidelog_types::TopicName;
 use toml::{Spanned, Value};
 
 use super::configs::flatten;
-use crate::terminal::{Failure, chain};
+use super::defaults::DefaultsSpec;
+use super::input::{Declarations, Tables};
+use super::queues::QueueSpec;
+use super::schemas::SubjectSpec;
+use super::security::{AclSpec, QuotaSpec, UserSpec};
+use crate::commands::exchange::spec::ExchangeSpec;
+use crate::terminal::Failure;
 
-/// The file name that means stdin.
-const STDIN: &str = "-";
 /// A topic as declared in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Declared {
@@ -51,11 +55,33 @@ impl fmt::Display for Location {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+impl Location {
+    /// Resolves a path that the file names.
+    pub(super) fn resolve(&self, path: &Path) -> PathBuf {
+        Path::new(&self.file).with_file_name(path)
+    }
+
+    /// Describes this line in a message about `other`.
+    pub(super) fn seen_from(&self, other: &Self) -> String {
+        if self.file == other.file {
+            format!("on line {}", self.line)
+        } else {
+            format!("in {self}")
+        }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct Parsed {
-    #[serde(default)]
+    defaults: Option<DefaultsSpec>,
     topic: Vec<ParsedTopic>,
+    queue: Vec<Spanned<QueueSpec>>,
+    exchange: Vec<Spanned<ExchangeSpec>>,
+    schema: Vec<Spanned<SubjectSpec>>,
+    user: Vec<Spanned<UserSpec>>,
+    acl: Vec<Spanned<AclSpec>>,
+    quota: Vec<Spanned<QuotaSpec>>,
 }
 
 #[derive(Deserialize)]
@@ -68,57 +94,52 @@ struct ParsedTopic {
     configs: BTreeMap<String, Spanned<Value>>,
 }
 
-/// Reads the topics declared in the file `name`, or on stdin.
-///
-/// # Errors
-/// If the file is unreadable or invalid. The error names the line.
-pub(super) fn read(name: &str) -> Result<Vec<Declared>, Failure> {
-    let shown = if name == STDIN { "stdin" } else { name };
-    let text = text(name).map_err(|error| {
-        Failure::usage(format!("cannot read {shown}: {}", chain(&error)))
-            .next_step("see the file format: tidelog apply --help")
-    })?;
-    parse(shown, &text)
-}
-
-fn text(name: &str) -> std::io::Result<String> {
-    match name {
-        STDIN => read_text_from(std::io::stdin().lock()),
-        path => read_text(path.as_ref()),
-    }
-}
-
-pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Declared>, Failure> {
-    let source = Source { file, text };
+/// Adds the tables of a file to `all`. An error names the line.
+pub(super) fn parse_into(all: &mut Declarations, file: &str, text: &str) -> Result<(), Failure> {
+    let source =
+        Source { file, text, line_ends: text.match_indices('\n').map(|(at, _)| at).collect() };
     let parsed: Parsed = toml::from_str(text).map_err(|error| source.invalid_toml(&error))?;
-    if parsed.topic.is_empty() {
-        return Err(Failure::usage(format!("{file} declares no topic"))
-            .next_step("see the file format: tidelog apply --help"));
-    }
-    let mut lines = BTreeMap::<TopicName, usize>::new();
-    let mut all = Vec::with_capacity(parsed.topic.len());
     for topic in parsed.topic {
-        let at = topic.name.span().start;
-        let declared = source.declared(topic)?;
-        if let Some(first) = lines.insert(declared.name.clone(), declared.location.line) {
-            let problem = format!("topic {} is already declared on line {first}", declared.name);
-            return Err(source.invalid(at, &problem));
-        }
-        all.push(declared);
+        all.topics.push(source.declared(topic)?);
     }
-    Ok(all)
+    all.defaults.extend(
+        parsed.defaults.map(|table| (source.location(text.find("[defaults").unwrap_or(0)), table)),
+    );
+    all.queues.extend(source.located(parsed.queue));
+    all.exchanges.extend(source.located(parsed.exchange));
+    all.subjects.extend(source.located(parsed.schema));
+    all.users.extend(source.located(parsed.user));
+    all.acls.extend(source.located(parsed.acl));
+    all.quotas.extend(source.located(parsed.quota));
+    Ok(())
+}
+
+/// The topics of an input that is one file.
+#[cfg(test)]
+pub(super) fn parse(file: &str, text: &str) -> Result<Vec<Declared>, Failure> {
+    let mut all = Declarations::default();
+    parse_into(&mut all, file, text)?;
+    all.check(file).map(|()| all.topics)
 }
 
 /// The file's name and text, used to add line numbers to errors.
 struct Source<'a> {
     file: &'a str,
     text: &'a str,
+    line_ends: Vec<usize>,
 }
 
 impl Source<'_> {
     fn location(&self, at: usize) -> Location {
-        let line = self.text.get(..at).unwrap_or_default().matches('\n').count() + 1;
+        let line = self.line_ends.partition_point(|end| *end < at) + 1;
         Location { file: self.file.to_owned(), line }
+    }
+
+    fn located<T>(&self, tables: Vec<Spanned<T>>) -> Tables<T> {
+        tables
+            .into_iter()
+            .map(|table| (self.location(table.span().start), table.into_inner()))
+            .collect()
     }
 
     fn invalid(&self, at: usize, problem: &str) -> Failure {
@@ -133,6 +154,10 @@ impl Source<'_> {
         match self.text.lines().nth(self.location(at).line - 1) {
             Some(line) if line.contains('\u{a0}') => {
                 failure.next_step("replace the non-breaking spaces (U+00A0) on that line")
+            }
+            Some(line) if line.starts_with("---") || line.contains(':') && !line.contains('=') => {
+                failure
+                    .next_step("the file must be TOML, not YAML or JSON: see tidelog apply --help")
             }
             _ => failure,
         }
@@ -240,7 +265,7 @@ mod tests {
     #[test]
     fn an_invalid_file_gives_one_error_with_its_line() {
         for (text, words) in [
-            ("", "f declares no topic; see"),
+            ("", "f declares no topic or other resource; see"),
             ("[[topics]]\nname = \"a\"\n", "f line 1: unknown field `topics`"),
             ("[[topic]]\npartitions = 1\n", "f line 1: missing field `name`"),
             ("[[topic]]\nname = \"a\"\nreplicas = 3\n", "f line 3: unknown field `replicas`"),

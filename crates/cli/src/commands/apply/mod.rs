@@ -1,67 +1,132 @@
-//! `tidelog apply` and `tidelog diff`: manage topics declaratively from a file.
+//! `tidelog apply`, `diff` and `cluster export`: the cluster as files.
 //!
-//! The `file` module parses the declared topics, `cluster` fetches their current state, and
-//! `difference` compares the two. `apply` validates everything before it changes anything. First it
-//! checks the file alone. Then it checks the file against the current state. Finally it sends each
-//! change to the cluster as a validate-only request.
+//! `input` and `file` read the declarations. For topics, `cluster` fetches the current state and
+//! `difference` compares the two. Each other kind has a module that exports it, and that adds steps to a
+//! `plan`. `apply` validates before it changes anything: the files alone, then against the current
+//! state, and with a validate-only request where the broker has one.
 
 mod args;
 mod cluster;
 mod configs;
+mod defaults;
 mod difference;
+mod export;
 mod file;
+mod input;
+mod plan;
+mod queues;
 mod reset;
+mod schemas;
+mod security;
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
-pub(crate) use args::{ApplyArgs, DiffArgs};
+use tidelog_client::Client;
 
-use difference::{COLUMNS, Difference, Pair};
+pub(crate) use args::{ApplyArgs, DiffArgs};
+pub(crate) use export::{ExportArgs, export};
+
+use difference::{Difference, Pair, columns};
 use file::Declared;
 
+use self::args::Prune;
+use self::input::Declarations;
+use self::plan::{Changes, Plan};
 use crate::commands::topic::warn_if_ignored;
 use crate::connection::connect;
 use crate::terminal::{Color, Exit, Failure, Globals, Page, block_on, confirm, plural, warn};
 
-/// Shows the differences between the file and the cluster.
+/// The files compared with the cluster, in the order in which the changes are made.
+struct Comparison<'a> {
+    defaults: Plan<'a>,
+    topics: Vec<Pair>,
+    others: Plan<'a>,
+}
+
+impl<'a> Comparison<'a> {
+    async fn new(
+        client: &'a Client,
+        declared: Declarations,
+        prune: &[Prune],
+    ) -> Result<Self, Failure> {
+        let defaults = defaults::plan(client, &declared).await?;
+        let mut others = Plan::default();
+        schemas::plan(&mut others, client, &declared).await?;
+        queues::plan(&mut others, client, &declared, prune).await?;
+        security::plan(&mut others, client, &declared, prune).await?;
+        Ok(Self { defaults, topics: cluster::fetch_pairs(client, declared.topics).await?, others })
+    }
+
+    fn differences(&self) -> impl Iterator<Item = Difference> {
+        self.defaults
+            .differences()
+            .chain(self.topics.iter().flat_map(Pair::differences))
+            .chain(self.others.differences())
+    }
+
+    fn take_conflicts(&mut self) -> Option<Failure> {
+        self.defaults
+            .conflicts
+            .drain(..)
+            .chain(self.topics.iter().filter_map(Pair::rejection))
+            .chain(self.others.conflicts.drain(..))
+            .reduce(Failure::and)
+    }
+}
+
+/// Shows the differences between the files and the cluster.
 pub(crate) fn diff(globals: &Globals, args: &DiffArgs) -> Result<ExitCode, Failure> {
-    let declared = file::read(&args.file)?;
+    let declared = input::read(&args.files)?;
     block_on(async {
         let client = connect(globals).await?;
-        let pairs = cluster::fetch_pairs(&client, declared).await?;
-        let differences: Vec<_> = pairs.iter().flat_map(Pair::differences).collect();
+        let differences =
+            Vec::from_iter(Comparison::new(&client, declared, &args.prune).await?.differences());
         print(globals, "diff", None, &differences)?;
         Ok(if differences.is_empty() { ExitCode::SUCCESS } else { Exit::Differs.into() })
     })
 }
 
-/// Makes the cluster match the file. Asks before it adds partitions or resets configs.
+/// Makes the cluster match the files. Asks before it adds partitions, resets configs or prunes.
 pub(crate) fn apply(globals: &Globals, args: &ApplyArgs) -> Result<ExitCode, Failure> {
-    let declared = file::read(&args.file)?;
+    let declared = input::read(&args.input.files)?;
     block_on(async {
         let client = connect(globals).await?;
-        let pairs = cluster::fetch_pairs(&client, declared).await?;
-        if let Some(failure) = pairs.iter().filter_map(Pair::rejection).reduce(Failure::and) {
-            return Err(failure);
-        }
-        cluster::check(&client, &pairs).await?;
-        print_warnings(globals.color(), &pairs);
+        let mut comparison = Comparison::new(&client, declared, &args.input.prune).await?;
+        comparison.take_conflicts().map_or(Ok(()), Err)?;
+        cluster::check(&client, &comparison.topics).await?;
+        print_warnings(globals.color(), &comparison.topics);
         if args.dry_run {
-            let differences = pairs.iter().flat_map(Pair::differences);
-            let differences: Vec<_> = differences.map(|one| one.applied(false)).collect();
-            let title = "Planned changes (dry run)";
-            print(globals, "apply", Some(title), &differences)?;
+            let differences = Vec::from_iter(
+                comparison.differences().map(|difference| difference.applied(false)),
+            );
+            print(globals, "apply", Some("Planned changes (dry run)"), &differences)?;
             return Ok(ExitCode::SUCCESS);
         }
+        let Comparison { defaults, topics, others } = comparison;
         let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
-        if let Some(consequence) = consequence(&pairs, is_interactive) {
+        for consequence in
+            consequence(&topics, is_interactive).into_iter().chain(removals(&others.removals))
+        {
             confirm(globals, &consequence)?;
         }
-        let (differences, outcomes) = cluster::change(&client, &pairs).await?;
-        print(globals, "apply", None, &differences)?;
-        outcomes.finish()
+        let mut changes = Changes::default();
+        defaults.run(&mut changes).await;
+        cluster::change(&client, &topics, &mut changes).await?;
+        others.run(&mut changes).await;
+        print(globals, "apply", None, &changes.differences)?;
+        changes.outcomes.finish()
     })
+}
+
+fn removals(all: &[String]) -> Option<String> {
+    let (shown, rest) = all.split_at(all.len().min(5));
+    let more = if rest.is_empty() {
+        String::new()
+    } else {
+        format!("; and {} more, which --dry-run lists", rest.len())
+    };
+    (!all.is_empty()).then(|| format!("this removes {}{more}", shown.join("; ")))
 }
 
 fn print(
@@ -74,7 +139,7 @@ fn print(
         true => Page::new().verdict(true, "nothing differs"),
         false => {
             let page = title.into_iter().fold(Page::new(), Page::heading);
-            page.table(COLUMNS, differences.iter().map(Difference::cells))
+            page.table(columns(differences), differences.iter().map(Difference::cells))
         }
     };
     Ok(globals.output().items(kind, differences, page)?)

@@ -23,6 +23,7 @@ pub(crate) use brokers::fetch as brokers;
 pub(crate) use health::fetch as health;
 pub(crate) use info::fetch as info;
 
+use crate::commands::apply;
 use crate::commands::remote::restore;
 use crate::terminal::{Failure, Globals, block_on};
 
@@ -51,6 +52,9 @@ pub(crate) enum ClusterCommand {
     Rebalance(rebalance::RebalanceArgs),
     /// Drain and remove the brokers above ID N, wait for those up to N, and rebalance
     Resize(resize::ResizeArgs),
+    /// Write the topics, queues, exchanges, schemas, users, ACLs and quotas as files for `apply`,
+    /// without records or secrets
+    Export(apply::ExportArgs),
     /// Restore a lost cluster from its object store into this new, empty one
     Restore(restore::ClusterArgs),
     /// Enable new features after upgrading all brokers, by raising the cluster's feature level
@@ -74,6 +78,7 @@ pub(crate) fn run(globals: &Globals, command: ClusterCommand) -> Result<ExitCode
         ClusterCommand::Rebalance(args) => block_on(rebalance::run(globals, &args)),
         ClusterCommand::Resize(args) => block_on(resize::run(globals, &args)),
         ClusterCommand::FinalizeUpgrade(args) => block_on(finalize_upgrade::run(globals, &args)),
+        ClusterCommand::Export(args) => block_on(apply::export(globals, &args)),
         ClusterCommand::Restore(args) => block_on(restore::cluster(globals, args)),
         ClusterCommand::LogLevel(args) => block_on(log_level::run(globals, &args)),
     }

@@ -8,6 +8,7 @@ use clap::Args;
 use tidelog_types::{PartitionId, TopicName};
 
 use super::line_format::{Encoding, LineFormat};
+use super::schemas::SchemaArgs;
 use crate::terminal::Codec;
 use crate::terminal::record::{Content, Input};
 
@@ -25,7 +26,7 @@ pub(crate) struct ProduceArgs {
     /// Key for every record; the key determines the partition
     #[arg(short, long)]
     pub(crate) key: Option<OsString>,
-    /// Split each line into key and value at the first occurrence of this text
+    /// Split each line into key and value at the first occurrence of this text, in which \t is a tab
     #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "key")]
     pub(crate) key_separator: Option<OsString>,
     /// Header for every record; repeatable, and names may repeat
@@ -50,6 +51,8 @@ pub(crate) struct ProduceArgs {
     /// Produce one tombstone (a null value) for the key instead of reading stdin
     #[arg(long, requires = "key")]
     pub(crate) tombstone: bool,
+    #[command(flatten)]
+    pub(super) schemas: SchemaArgs,
 }
 
 impl ProduceArgs {
@@ -76,7 +79,7 @@ impl ProduceArgs {
             Some(separator) if separator.is_empty() => {
                 return Err("--key-separator is empty".to_owned());
             }
-            Some(separator) => LineFormat::Keyed(input, separator),
+            Some(separator) => LineFormat::Keyed(input, unescape(&separator)),
         })
     }
 }
@@ -91,6 +94,28 @@ pub(crate) fn header(text: Vec<u8>) -> Result<(String, Option<Bytes>), String> {
     let name = std::str::from_utf8(&name)
         .map_err(|_| format!("header {shown:?} has a name that is not valid UTF-8"))?;
     Ok((name.to_owned(), Some(text.slice(1..))))
+}
+
+/// Replaces `\t` with a tab, as kcat does, and `\\t` with a backslash and a t.
+fn unescape(mut text: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    loop {
+        text = match text {
+            [b'\\', b't', rest @ ..] => {
+                bytes.push(b'\t');
+                rest
+            }
+            [b'\\', b'\\', b't', rest @ ..] => {
+                bytes.extend(br"\t");
+                rest
+            }
+            [byte, rest @ ..] => {
+                bytes.push(*byte);
+                rest
+            }
+            [] => return bytes,
+        };
+    }
 }
 
 #[cfg(test)]

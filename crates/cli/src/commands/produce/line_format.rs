@@ -70,6 +70,5 @@ fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
 }
 
 fn not_found(separator: &[u8]) -> String {
-    let hint = if separator == br"\t" { r"; for a tab, write -K $'\t'" } else { "" };
-    format!("key separator {:?} not found{hint}", String::from_utf8_lossy(separator))
+    format!("key separator {:?} not found", String::from_utf8_lossy(separator))
 }

@@ -3,6 +3,7 @@
 mod args;
 mod line_format;
 mod records;
+mod schemas;
 mod sender;
 mod stdin;
 mod tally;
@@ -30,6 +31,7 @@ pub(crate) async fn run(globals: &Globals, args: &ProduceArgs) -> Result<ExitCod
     let client = connect(globals).await?;
     // Describe the topic before reading stdin, so that a mistyped name does not consume any input.
     let limits = limits(&client, &args.topic).await?;
+    let encoders = schemas::Encoders::fetch(&client, &args.topic, &args.schemas).await?;
     let mut builder = client.producer().compression(args.compression.into());
     if let Some(bytes) = limits.message_bytes {
         builder = builder.record_bytes_max(bytes).buffer_bytes(bytes.max(BUFFER_BYTES_MIN));
@@ -39,7 +41,8 @@ pub(crate) async fn run(globals: &Globals, args: &ProduceArgs) -> Result<ExitCod
     }
     let producer = builder.build().await?;
     let mut interrupt = Interrupt::listen()?;
-    let mut sender = RecordSender::new(producer, args.topic.clone(), limits.partitions, output);
+    let mut sender =
+        RecordSender::new(producer, args.topic.clone(), limits.partitions, output, encoders);
     match (line_format, args.tombstone) {
         (LineFormat::Value(input), true) => sender.tombstone(input).await,
         (line_format, _) => {

@@ -9,6 +9,7 @@ use tidelog_types::{TopicName, TopicPartition};
 use tokio::sync::mpsc::Receiver;
 
 use super::records::Numbered;
+use super::schemas::Encoders;
 use super::stdin::Chunk;
 use super::tally::Tally;
 use crate::connection::unknown_partition;
@@ -28,6 +29,7 @@ pub(super) struct RecordSender {
     topic: TopicName,
     partitions: u32,
     output: Output,
+    encoders: Encoders,
     /// The records in flight with their line numbers, in input order.
     in_flight: VecDeque<(u64, Delivery)>,
     tally: Tally,
@@ -42,12 +44,14 @@ impl RecordSender {
         topic: TopicName,
         partitions: u32,
         output: Output,
+        encoders: Encoders,
     ) -> Self {
         Self {
             producer,
             topic,
             partitions,
             output,
+            encoders,
             in_flight: VecDeque::new(),
             tally: Tally::default(),
             failed: 0,
@@ -100,8 +104,12 @@ impl RecordSender {
         }
     }
 
-    async fn enqueue(&mut self, record: Numbered) {
+    async fn enqueue(&mut self, mut record: Numbered) {
         let line = record.line;
+        if let Err(cause) = self.encoders.encode(&mut record.input.content) {
+            self.failure.get_or_insert(Failure::new(at(line, &cause)));
+            return;
+        }
         if let Some(partition) = record.input.partition.filter(|p| p.0 >= self.partitions) {
             let name = TopicPartition { topic: self.topic.clone(), partition };
             let failure = unknown_partition(&name, self.partitions);

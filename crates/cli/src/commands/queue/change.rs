@@ -76,7 +76,10 @@ pub(super) async fn delete(
         plural(description.unfinished(), "unfinished record")
     );
     if summary.owns_topic {
-        consequence += &format!(", and topic {} unless it has another queue", summary.topic);
+        consequence += &format!(
+            ", and topic {} unless it has another queue or deletion.protection",
+            summary.topic
+        );
     }
     confirm(globals, &consequence)?;
     queue.delete().await?;

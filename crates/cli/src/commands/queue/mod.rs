@@ -1,6 +1,7 @@
 //! `tidelog queue`: manages queues, and sends and receives their records.
 
 mod change;
+mod config;
 mod create;
 mod receive;
 mod send;
@@ -25,6 +26,8 @@ pub(crate) enum QueueCommand {
     List,
     /// Show a queue's settings, and its counts in each partition
     Describe(Target),
+    /// Show or change all settings of a queue
+    Config(config::ConfigArgs),
     /// Send records from the arguments, or from stdin, one value per line
     Send(send::SendArgs),
     /// Lease records, print them and ack them
@@ -63,6 +66,7 @@ pub(crate) fn run(globals: &Globals, command: QueueCommand) -> Result<ExitCode, 
         let client = connect(globals).await?;
         match command {
             QueueCommand::Create(args) => create::run(globals, &client, args).await,
+            QueueCommand::Config(args) => config::run(globals, &client, args).await,
             QueueCommand::List => show::list(globals, &client).await,
             QueueCommand::Describe(target) => show::describe(globals, &target.open(&client)).await,
             QueueCommand::Send(args) => send::run(globals, &client, args).await,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
+use tidelog_broker::config::format_millis;
 use tidelog_client::Client;
 use tidelog_client::queue::{Queue, QueueProgress, QueueSummary};
 use tidelog_types::queue::DropReason;
@@ -234,7 +235,7 @@ impl Counts {
 
 impl Definition {
     pub(super) fn properties(&self) -> [(&'static str, String); 13] {
-        let millis = |ms: Option<u128>| or_dash(ms.map(|ms| format!("{ms} ms")));
+        let millis = |ms: Option<u128>| or_dash(ms.map(|ms| format_millis(ms as u64)));
         let protected = match &self.unprotected_reason {
             Some(reason) => format!("no, it can lose unfinished records: {reason}"),
             None => "yes".to_owned(),
@@ -246,7 +247,10 @@ impl Definition {
             ("group in ACLs", self.group.clone()),
             ("lease", millis(Some(self.lease_ms))),
             ("delivery limit", or_dash(self.delivery_limit)),
-            ("backoff", format!("{} to {} ms", self.backoff_min_ms, self.backoff_max_ms)),
+            (
+                "backoff",
+                [self.backoff_min_ms, self.backoff_max_ms].map(Some).map(millis).join(" to "),
+            ),
             ("ordered", if self.ordered { "yes" } else { "no" }.to_owned()),
             (
                 "priorities",

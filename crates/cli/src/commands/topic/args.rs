@@ -37,6 +37,7 @@ pub(crate) enum TopicCommand {
     /// Delete the oldest records of a topic
     Trim(TrimArgs),
     /// Show or change the configuration of a topic
+    #[command(alias = "alter-config")]
     Config(ConfigArgs),
     /// Show or change the configuration that topics inherit from the cluster
     #[command(after_help = DEFAULTS_HELP)]

@@ -10,6 +10,9 @@ use crate::terminal::{Color, warn};
 /// Returns a value in the spelling that brokers report, so that equivalent values compare equal.
 /// A value that isn't understood is returned as it is, for the broker to reject.
 pub(crate) fn normalize(key: &str, value: &str) -> String {
+    if key == "key.partition.delimiter" {
+        return value.to_owned();
+    }
     let value = value.trim();
     if key == "cleanup.policy" {
         return sorted_list(value);

@@ -10,6 +10,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::front_ends::FrontEnds;
 use super::ports::listen_once;
+use super::sample_data;
 use super::secure::{Access, secure};
 use super::{Broker, BrokerPorts, Error, LocalCluster, Setup, WorkDir};
 use crate::terminal::{Failure, runtime};
@@ -50,6 +51,9 @@ pub(crate) struct DevCommand {
     /// Use this directory as the object store for tiered topics and restores
     #[arg(long, value_name = "DIR")]
     remote: Option<PathBuf>,
+    /// Keep a small shop running, with topics, a schema, consumer groups and a queue
+    #[arg(long, conflicts_with = "secure")]
+    sample_data: bool,
 }
 
 impl DevCommand {
@@ -65,7 +69,9 @@ impl DevCommand {
             }
             let certificates = work_dir.path().join("security");
             let access = self.secure.then(|| secure(&cluster, &certificates)).transpose()?;
-            serve(&mut cluster, work_dir.path(), &front_ends, access.as_ref()).await.map_err(failed)
+            serve(&mut cluster, work_dir.path(), &front_ends, access.as_ref(), self.sample_data)
+                .await
+                .map_err(failed)
         })?;
         Ok(ExitCode::SUCCESS)
     }
@@ -76,7 +82,7 @@ impl DevCommand {
 /// # Errors
 /// Fails if the cluster cannot be started or stopped, or if all brokers exit.
 pub fn dev(args: DevArgs) -> Result<ExitCode, Failure> {
-    DevCommand { args, secure: false, remote: None }.run()
+    DevCommand { args, secure: false, remote: None, sample_data: false }.run()
 }
 
 /// Appends the `remote` section to the configuration files that the cluster has just written.
@@ -124,6 +130,7 @@ async fn serve(
     dir: &Path,
     front_ends: &FrontEnds,
     access: Option<&Access>,
+    has_sample_data: bool,
 ) -> Result<(), Error> {
     let mut interrupts =
         signal(SignalKind::interrupt()).map_err(Error::at("watch", Path::new("signals")))?;
@@ -141,6 +148,7 @@ async fn serve(
         biased;
         _ = interrupts.recv() => {}
         _ = terminations.recv() => {}
+        () = sample_data::run(cluster.bootstrap()), if has_sample_data => {}
         last = watch(cluster) => return Err(last),
     }
     eprintln!("stopping");

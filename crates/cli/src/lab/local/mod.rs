@@ -14,6 +14,7 @@ mod http;
 mod metrics;
 mod parent;
 mod ports;
+mod sample_data;
 mod secure;
 #[cfg(test)]
 mod tests;

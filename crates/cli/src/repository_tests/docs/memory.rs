@@ -39,9 +39,9 @@ fn the_deployments_state_the_computed_memory_bound_and_allow_for_it() {
     let default = Settings::default().limits.connections;
     let with_defaults = format!("{} MiB with the default limits", mebibytes(default));
     for (path, expected) in [
-        ("docs/deploy/README.md", row(default)),
-        ("docs/deploy/README.md", row(256)),
-        ("docs/deploy/README.md", row(128)),
+        ("docs/sizing.md", row(default)),
+        ("docs/sizing.md", row(256)),
+        ("docs/sizing.md", row(128)),
         ("docs/deploy/kubernetes.md", with_defaults.clone()),
         ("deploy/kubernetes/statefulset.yaml", with_defaults),
         (

@@ -1,0 +1,147 @@
+//! `tidelog cluster export`: writes the files that `apply` reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Args;
+use serde::Serialize;
+use tidelog_client::admin::ConfigSource;
+use tidelog_client::queue::QueueDefinition;
+use tidelog_client::{Client, Error};
+use tidelog_types::AUDIT_TOPIC;
+
+use super::cluster::CALL_TOPICS_MAX;
+use super::{defaults, queues, schemas, security};
+use crate::connection::connect;
+use crate::terminal::{Column, Failure, Globals};
+
+/// Arguments of `cluster export`.
+#[derive(Args, Debug)]
+pub(crate) struct ExportArgs {
+    /// Folder for the files, which must be new or empty
+    dir: PathBuf,
+}
+
+#[derive(Serialize)]
+struct TopicSpec {
+    name: String,
+    partitions: usize,
+    replication_factor: u32,
+    #[serde(skip_serializing_if = "toml::Table::is_empty")]
+    configs: toml::Table,
+}
+
+#[derive(Serialize)]
+struct Written {
+    file: String,
+    entries: usize,
+}
+
+/// The texts by their paths in the folder, and a summary of the TOML files.
+#[derive(Default)]
+struct Files {
+    texts: BTreeMap<PathBuf, String>,
+    written: Vec<Written>,
+}
+
+const COLUMNS: &[Column] = &[Column::text("FILE"), Column::number("ENTRIES")];
+
+/// Reads everything before it writes, so that a failed call leaves no partial export.
+pub(crate) async fn export(globals: &Globals, args: &ExportArgs) -> Result<ExitCode, Failure> {
+    let mut entries = fs::read_dir(&args.dir).into_iter().flatten().flatten();
+    if entries.any(|entry| !entry.file_name().to_string_lossy().starts_with('.')) {
+        return Err(Failure::usage(format!("{} is not empty", args.dir.display()))
+            .next_step("name a new folder"));
+    }
+    let files = collect(&connect(globals).await?).await?;
+    for (name, text) in &files.texts {
+        write(&args.dir.join(name), text)?;
+    }
+    globals.output().table("cluster.export", &files.written, COLUMNS, |written| {
+        vec![written.file.clone(), written.entries.to_string()]
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn collect(client: &Client) -> Result<Files, Failure> {
+    let mut files = Files::default();
+    files.add("defaults.toml".to_owned(), "defaults", &defaults::export(client).await?, 1)?;
+    let definitions = client.queue_definitions().await?;
+    files.add_tables("topic", &topics(client, &definitions).await?)?;
+    let (queues, exchanges) = queues::export(&definitions, client.list_exchanges().await?);
+    files.add_tables("queue", &queues)?;
+    files.add_tables("exchange", &exchanges)?;
+    let subjects = schemas::export(client, &mut files.texts).await?;
+    files.add_tables("schema", &subjects)?;
+    let (users, acls, quotas) = security::export(client).await?;
+    files.add_tables("user", &users)?;
+    files.add_tables("acl", &acls)?;
+    files.add_tables("quota", &quotas)?;
+    Ok(files)
+}
+
+/// Leaves out the audit topic, and the topics of temporary queues.
+async fn topics(client: &Client, definitions: &[QueueDefinition]) -> Result<Vec<TopicSpec>, Error> {
+    let temporary =
+        definitions.iter().filter(|queue| queue.owns_topic && queues::is_temporary(queue));
+    let skipped =
+        BTreeSet::from_iter(temporary.map(|queue| queue.topic.as_str()).chain([AUDIT_TOPIC]));
+    let names = client.admin().list_topics().await?.into_iter().map(|topic| topic.name);
+    let mut specs = Vec::new();
+    for names in Vec::from_iter(names.filter(|name| !skipped.contains(name.as_str())))
+        .chunks(CALL_TOPICS_MAX)
+    {
+        for (name, topic) in client.admin().describe_topics(names.to_vec()).await? {
+            let topic = match topic {
+                Err(Error::UnknownTopic { .. }) => continue,
+                topic => topic?,
+            };
+            specs.push(TopicSpec {
+                name: name.to_string(),
+                partitions: topic.partitions.len(),
+                replication_factor: topic.replication_factor(),
+                configs: defaults::set_by(ConfigSource::Topic, topic.configs),
+            });
+        }
+    }
+    Ok(specs)
+}
+
+impl Files {
+    fn add_tables(&mut self, kind: &str, tables: &[impl Serialize]) -> Result<(), Failure> {
+        // A file that `apply` reads has at most 16 MiB.
+        const TABLES_MAX: usize = 5_000;
+        for (number, tables) in (1..).zip(tables.chunks(TABLES_MAX)) {
+            let file = if number == 1 {
+                format!("{kind}s.toml")
+            } else {
+                format!("{kind}s-{number}.toml")
+            };
+            self.add(file, kind, &tables, tables.len())?;
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        file: String,
+        key: &str,
+        value: &impl Serialize,
+        entries: usize,
+    ) -> Result<(), Failure> {
+        let text = toml::to_string(&BTreeMap::from([(key, value)]))
+            .map_err(|error| Failure::because(format!("cannot write {file}"), &error))?;
+        self.texts.insert(PathBuf::from(&file), text);
+        self.written.push(Written { file, entries });
+        Ok(())
+    }
+}
+
+fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    path.parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| fs::write(path, text))
+        .map_err(|error| Failure::because(format!("cannot write {}", path.display()), &error))
+}

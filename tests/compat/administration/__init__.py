@@ -1,0 +1,1 @@
+"""Managing a cluster with the command line and with files."""
