@@ -66,7 +66,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The loss of one rack would stop {{ $value }} Raft groups"
-          act: "Run tidelog cluster health to see which. See docs/racks.md."
+          act: "Run tidelog cluster health to see which. See docs/networks.md."
       - alert: TidelogVersionsDiffer
         expr: count by (job) (count by (job, version) (tidelog_build_info)) > 1
         for: 1h
