@@ -121,7 +121,10 @@ fn check_leases_and_order(log: &str) {
             continue;
         }
         let key = job % KEYS;
-        assert!(!busy.values().any(|other| other % KEYS == key), "job {job} began during {busy:?}");
+        assert!(
+            !busy.values().any(|other| *other % KEYS == key),
+            "job {job} began during {busy:?}"
+        );
         let previous = latest.insert(key, job);
         assert!(
             previous == Some(job) || previous == job.checked_sub(KEYS),

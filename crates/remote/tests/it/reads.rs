@@ -1,6 +1,7 @@
 //! Reads through the manifest, pages, footers and the cache.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 

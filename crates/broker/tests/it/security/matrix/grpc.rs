@@ -234,11 +234,11 @@ pub(super) fn rows() -> Vec<Row> {
         "ListQueueDefinitions" Topology.list_queue_definitions(ListQueueDefinitionsRequest::default()), [on_queue(Describe)], Kind::Filtered(QUEUE);
         "ConfigureQueue" Topology.configure_queue(with!(ConfigureQueueRequest { queue: queue(QUEUE), settings: [QueueSetting { name: "lease".into(), value: "30s".into() }] })),
             [on_queue(Describe), on_queue(AlterConfigs)], Forwarded("30s");
-        "ListExchanges" Topology.list_exchanges(ListExchangesRequest::default()), [(Describe, Topic, "exchange.listed")], Kind::Filtered("listed");
-        "CreateExchange" Topology.create_exchange(exchange(&super::new_name())), [(Create, Topic, "exchange.new-*")], Forwarded("Ok(");
-        "DeleteExchange" Topology.delete_exchange(with!(DeleteExchangeRequest { exchange: queue(ABSENT) })), [(Delete, Topic, "exchange.absent")], Forwarded("Ok(");
+        "ListExchanges" Topology.list_exchanges(ListExchangesRequest::default()), [(Describe, ResourceType::Topic, "exchange.listed")], Kind::Filtered("listed");
+        "CreateExchange" Topology.create_exchange(exchange(&super::new_name())), [(Create, ResourceType::Topic, "exchange.new-*")], Forwarded("Ok(");
+        "DeleteExchange" Topology.delete_exchange(with!(DeleteExchangeRequest { exchange: queue(ABSENT) })), [(Delete, ResourceType::Topic, "exchange.absent")], Forwarded("Ok(");
         "ChangeBinding" Topology.change_binding(with!(ChangeBindingRequest { exchange: queue("listed"), binding: with!(ExchangeBinding { destination: QUEUE }) })),
-            [(Read, Topic, "exchange.listed"), on_queue(Write)], Forwarded("Ok(");
+            [(Read, ResourceType::Topic, "exchange.listed"), on_queue(Write)], Forwarded("Ok(");
         "ListConnections" Connections.list_connections(ListConnectionsRequest::default()), describe, Forwarded("missing_broker_ids");
         "CloseConnection" Connections.close_connection(CloseConnectionRequest { id: "1-0".into() }), alter, Forwarded("is not open");
         "ExportQueue" Backups.export_queue(with!(ExportQueueRequest { queue: queue(QUEUE) })), [on_queue(Describe)], Forwarded("lease_ms");
