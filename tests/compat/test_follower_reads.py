@@ -108,11 +108,13 @@ def test_consumers_continue_exactly_after_their_follower_is(
         cluster = stack.enter_context(Relayed(tmp_path, pytestconfig.getoption("binary")))
         stack.callback(cluster.relay.close)
         rdkafka = stack.enter_context(closing(Rdkafka(cluster.addresses[1], {"log_level": 0})))
-        topic = topic_led_by_broker_1(rdkafka)
+        topic = rdkafka.create_topic(config={"leader.racks": "a"})
         move = lambda brokers: cluster.cli.run(
             "partition", "move", f"{topic}/0:{brokers}", "-y", "--wait", "1m"
         )
+        # With four brokers, the first placement may leave broker 1 out.
         move("1,2,4")
+        wait_until(lambda: rdkafka.leader(topic) == 1, "the leader")
         tails = {}
         for client in ("kafka4", "kafka3", "librdkafka", "tidelog"):
             rdkafka.commit(client, topic, 0)
