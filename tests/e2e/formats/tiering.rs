@@ -44,7 +44,7 @@ pub(super) fn write(stage: &Stage, name: &str) {
     );
     fill();
     out(stage, &format!("topic delete {name} --yes"), "");
-    out(stage, &format!("topic restore {name} --offset-gap 1000"), "");
+    out(stage, &format!("topic restore {name} --offset-gap 1000 --wait 2m"), "");
     fill();
 }
 

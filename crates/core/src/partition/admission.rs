@@ -70,11 +70,11 @@ impl Reserved {
         writer: Writer,
         deadline: Instant,
     ) -> Result<Self, Error> {
-        let is_restore = matches!(writer, Writer::Mirror(RESTORE_REVISION));
-        let find = if is_restore { serving_or_restoring } else { serving };
+        // A restore appends its offset gap under the topic's own revision, before the topic opens.
+        let find = if matches!(writer, Writer::Mirror(_)) { serving_or_restoring } else { serving };
         let Serving { replica, term } = find(&cluster, group, Need::Leader)?;
         let mut topic_rules = replica.batch_rules();
-        if !is_restore {
+        if !matches!(writer, Writer::Mirror(RESTORE_REVISION)) {
             check_mode(&replica, topic_rules.mode_revision)?;
         }
         let (base_offset, is_broker, is_transactional) = match writer {
