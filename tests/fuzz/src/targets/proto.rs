@@ -127,6 +127,13 @@ messages! {
     ListSubjectsRequest, ListSubjectsResponse, SubjectSummary, DeleteSubjectRequest,
     DeleteSubjectResponse, ConfigureSubjectRequest, ConfigureSubjectResponse, RecordPosition,
     TraceEventRequest, TraceEventResponse, TracedEvent,
+    ListConnectionsRequest, ListConnectionsResponse, ClientConnection, ConnectionConsumer,
+    CloseConnectionRequest, CloseConnectionResponse, QueueSetting, QueueDefinition,
+    ListQueueDefinitionsRequest, ListQueueDefinitionsResponse, ConfigureQueueRequest,
+    ConfigureQueueResponse, ExchangeDefinition, ExchangeBinding, BindingHeader,
+    ListExchangesRequest, ListExchangesResponse, CreateExchangeRequest, CreateExchangeResponse,
+    DeleteExchangeRequest, DeleteExchangeResponse, ChangeBindingRequest, ChangeBindingResponse,
+    ActivityOfQueue,
 }
 
 /// The first two input bytes select the message type, and the rest is the message. The low byte is
