@@ -129,7 +129,8 @@ fn each_keyword_accepts_and_refuses() {
             "field b:",
         ],
         ["true", " [] ", "[] 1", "after the value"],
-        ["true", "[1]", "[1,]", "expected a value"],
+        ["true", "[1]", "[,1]", "expected a value"],
+        ["true", "[1]", "[1,]", "trailing comma"],
         ["true", "-0.1e1", "01", "invalid JSON"],
         ["true", "{'a':1}", "{'a':1,'a':2}", "twice"],
     ] {
