@@ -14,6 +14,7 @@
 //!   declared lost.
 
 mod appends;
+mod backoff;
 mod batches;
 mod channel;
 pub mod decoders;

@@ -20,6 +20,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 use tracing::{debug, info};
 
+use super::backoff::Backoff;
 use super::reachability::Reachability;
 use super::session::Session;
 use super::{CONNECT_TIMEOUT, channel, server};
@@ -51,15 +52,6 @@ pub(crate) struct Probing {
     /// Makes the probes to all peers fire at the same moment, so that the process wakes only once.
     pub(crate) ticker: Ticker,
 }
-
-/// The minimum backoff between connection attempts.
-const REDIAL_MIN: Duration = Duration::from_millis(10);
-
-/// The maximum backoff between connection attempts.
-const REDIAL_MAX: Duration = Duration::from_millis(200);
-
-/// If a connection lasted this long before it broke, the node reconnects without a backoff.
-const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// How long messages from a dead process may keep arriving after its death was detected.
 const DEATH_GRACE: Duration = Duration::from_millis(200);
@@ -239,9 +231,7 @@ impl Peer {
     /// Connects, probes the connection until it breaks, and reconnects. Runs until dropped.
     pub(crate) async fn run(self: Arc<Self>, connector: Arc<dyn Connector>, probing: Probing) {
         let mut addresses = self.address.subscribe();
-        let mut pause = REDIAL_MIN;
-        // The peer counts as live during this pause, so failed dials must not lengthen it.
-        let mut break_pause = REDIAL_MIN;
+        let mut backoff = Backoff::new();
         let mut run = None;
         let mut tries = 0;
         loop {
@@ -270,14 +260,9 @@ impl Peer {
                     tries -= 1;
                     let began = Instant::now();
                     self.serve(connection, probing, &mut run).await;
-                    // Back off if the connection broke right away, to avoid a tight reconnect loop.
-                    if began.elapsed() >= STABLE_AFTER {
-                        break_pause = REDIAL_MIN;
-                    } else {
-                        sleep(break_pause).await;
-                        break_pause = (break_pause * 2).min(REDIAL_MAX);
+                    if let Some(pause) = backoff.after_break(began.elapsed()) {
+                        sleep(pause).await;
                     }
-                    pause = REDIAL_MIN;
                 }
                 Err(err) => {
                     if let DialError::Fenced(reason) = &err {
@@ -287,8 +272,7 @@ impl Peer {
                     }
                     debug!(node = %self.node, %address, %err, "cannot connect to peer");
                     self.set_status(PeerStatus::Dead);
-                    sleep(pause).await;
-                    pause = (pause * 2).min(REDIAL_MAX);
+                    sleep(backoff.after_failed_dial()).await;
                 }
             }
         }
