@@ -133,7 +133,7 @@ def test_a_schema_is_registered_used_and_deleted(console, submit, cli, topic):
     console.open(f"/topics/{topic}/produce")
     console.fill({"Value": '{"id": "x"}'}, "Produce")
     console.shows('field id: "x" is not a valid int')
-    console.fill({"Value": '{"id": 7}'}, "Produce")
+    submit({"Value": '{"id": 7}'}, "Produce", "ProduceRecord")
     console.shows("Produced the record")
     console.inspect("produce-schema")
     run(["bash", "-c", console.command().replace("tidelog", shlex.join(map(str, cli.command)))])

@@ -109,6 +109,9 @@ calls! {
 
 calls! {
     run_audited;
+    /// Like [`Session::produce_records`], with an audit event for each record. It is for records that
+    /// a person has entered.
+    produce_records_audited(ProduceRecordsRequest) -> ProduceRecordsResponse = produce::records::produce;
     /// Deletes committed offsets.
     delete_offsets(DeleteOffsetsRequest) -> DeleteOffsetsResponse = groups::to_coordinator, Group;
     /// Resets committed offsets.

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use serde_json::json;
 use tidelog_core::schemas::Deleted;
 use tidelog_core::{Error, Session};
-use tidelog_proto::v1::{ProduceRecordsRequest, Record, RecordHeader, produce_records_result};
+use tidelog_proto::v1::{
+    ProduceRecordsRequest, ProduceRecordsResponse, Record, RecordHeader, produce_records_result,
+};
 
 use super::topics::{find, summary};
 use crate::console::call::{Call, Outcome, Reply};
@@ -44,10 +46,9 @@ pub(in crate::console) async fn send(Call { session, params, .. }: &Call) -> Out
         headers: headers.iter().map(header).collect(),
         time_ms: None,
     };
-    let (partition, offset) = write(session, topic, params.number("partition")?, vec![record])
-        .await?
-        .pop()
-        .ok_or_else(no_result)?;
+    let request = request(topic, params.number("partition")?, vec![record]);
+    let (partition, offset) =
+        outcomes(session.produce_records_audited(request).await?).pop().ok_or_else(no_result)?;
     let offset = offset?;
 
     let mut command =
@@ -103,13 +104,18 @@ pub(in crate::console) async fn write(
     partition: Option<u32>,
     records: Vec<Record>,
 ) -> Result<Vec<(u32, Result<i64, Error>)>, Error> {
-    let request =
-        ProduceRecordsRequest { topic: topic.to_owned(), partition, records, ..Default::default() };
-    let results =
-        session.produce_records(request).await?.results.into_iter().map(|it| match it.result {
-            Some(produce_records_result::Result::Offset(offset)) => (it.partition, Ok(offset)),
-            Some(produce_records_result::Result::Error(error)) => (it.partition, Err(error)),
-            None => (it.partition, Err(no_result())),
-        });
-    Ok(results.collect())
+    session.produce_records(request(topic, partition, records)).await.map(outcomes)
+}
+
+fn request(topic: &str, partition: Option<u32>, records: Vec<Record>) -> ProduceRecordsRequest {
+    ProduceRecordsRequest { topic: topic.to_owned(), partition, records, ..Default::default() }
+}
+
+fn outcomes(response: ProduceRecordsResponse) -> Vec<(u32, Result<i64, Error>)> {
+    let outcomes = response.results.into_iter().map(|record| match record.result {
+        Some(produce_records_result::Result::Offset(offset)) => (record.partition, Ok(offset)),
+        Some(produce_records_result::Result::Error(error)) => (record.partition, Err(error)),
+        None => (record.partition, Err(no_result())),
+    });
+    outcomes.collect()
 }

@@ -38,6 +38,9 @@ macro_rules! audited {
 }
 
 audited! {
+    ProduceRecordsRequest -> ProduceRecordsResponse: |request| &request.records,
+        |_| Change::topic("ProduceRecord", &request.topic, ""),
+        error v1::ProduceRecordsResult { result: Some(v1::produce_records_result::Result::Error(error)), .. } => error;
     TrimPartitionsRequest -> TrimPartitionsResponse:
         |it| &it.items,
         |one| Change::topic("TrimPartition", &one.topic, format!("partition={} before={}", one.partition, one.before_offset)),
