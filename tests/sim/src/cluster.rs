@@ -50,9 +50,9 @@ pub(crate) fn rack(id: u32) -> String {
     format!("rack-{id}")
 }
 
-/// Returns the bootstrap addresses: the initial brokers and those known to have `joined`.
-pub(crate) fn bootstrap(plan: &Plan, joined: &BTreeSet<u32>, port: u16) -> Vec<String> {
-    let all: BTreeSet<u32> = plan.first_ids().chain(joined.iter().copied()).collect();
+/// Returns the bootstrap addresses: the initial brokers and those that the operator has `added`.
+pub(crate) fn bootstrap(plan: &Plan, added: &BTreeSet<u32>, port: u16) -> Vec<String> {
+    let all: BTreeSet<u32> = plan.first_ids().chain(added.iter().copied()).collect();
     all.into_iter().map(|id| format!("{}:{port}", host(id))).collect()
 }
 

@@ -88,8 +88,8 @@ impl Stage {
         let mut dice = Dice::new(self.plan.seed, name);
         loop {
             let env = surroundings::of_client(dice.roll(), network.clone());
-            let joined = self.history.lock().changes.bootstrap.clone();
-            let bootstrap = cluster::bootstrap(&self.plan, &joined, cluster::GRPC_PORT);
+            let added = self.history.lock().changes.bootstrap.clone();
+            let bootstrap = cluster::bootstrap(&self.plan, &added, cluster::GRPC_PORT);
             let builder = Client::builder(bootstrap).rack(self.plan.rack_of_client(name));
             match builder.environment(env).connect().await {
                 Ok(client) => return client,

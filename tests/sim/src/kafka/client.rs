@@ -191,8 +191,8 @@ impl Client {
         let mut dice = self.dice.borrow_mut();
         let mut addresses: Vec<_> = self.metadata.borrow().addresses.values().cloned().collect();
         if addresses.is_empty() || dice.percent(10) {
-            let joined = &self.stage.history.lock().changes.bootstrap;
-            addresses = cluster::bootstrap(&self.stage.plan, joined, PORT);
+            let added = &self.stage.history.lock().changes.bootstrap;
+            addresses = cluster::bootstrap(&self.stage.plan, added, PORT);
         }
         addresses.swap_remove(dice.within(0..addresses.len() as u64) as usize)
     }
