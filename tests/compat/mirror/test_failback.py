@@ -94,6 +94,20 @@ def test_a_diverged_topic_is_refused_until_its_records_are_saved(primary, site, 
     assert primary.cli.consume(topic) == site.cli.consume(topic)
 
 
+def test_a_protected_topic_is_copied_again_only_once_its_protection_is_off(primary, site):
+    topic = fail_over_with_lag(primary, site, config=COMPACT | {"deletion.protection": "true"})
+    assert "is protected" in site.cli.error("topic", "delete", topic, "-y")
+    back = primary.add_source(site.source_file())
+    assert "deletion.protection=false" in back.error("rejoin", topic, "--recopy")
+    assert primary.offsets(topic) == list(range(15))
+
+    primary.cli.run("topic", "config", topic, "--set", "deletion.protection=false")
+    back.run("rejoin", topic, "--recopy")
+    assert len(primary.cli.consume(f"{topic}.diverged")) == 5
+    back.wait_for_end(topic, GAP + 10)
+    assert "is protected" in primary.cli.error("topic", "delete", topic, "-y")
+
+
 def test_a_gap_counts_as_neither_records_nor_lag(primary, site, group, tmp_path):
     topic = fail_over_with_lag(primary, site)
     last = lambda count: [it.offset for it in site.cli.consume(topic, "--from", f"-{count}")]

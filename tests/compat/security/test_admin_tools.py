@@ -157,3 +157,16 @@ def test_the_tools_need_a_right_on_the_cluster(cluster: SecuredTidelog, tool: To
         assert "ClusterAuthorizationException" in tool(line, login), line
     assert_acls(cluster, login.principal, [])
     assert quotas(cluster, login.user) == {}
+
+
+def test_the_java_properties_of_the_manual_log_in(kafka_bin, cluster, tool, tmp_path):
+    page = (Path(__file__).parents[3] / "docs/security.md").read_text()
+    properties = re.search(r"```properties\n(.*?)```", page, re.DOTALL)[1]
+    cluster.security("CreateUser", name="alice", password="PASSWORD")
+    file = tmp_path / "client.properties"
+    file.write_text(properties.replace("ca.pem", str(cluster.client.ca)))
+    topic = unique("orders")
+    tool(f"kafka-topics --create --topic {topic}")
+    cluster.allow("User:alice", topic, "billing")
+    connect = ["--bootstrap-server", cluster.bootstrap, "--command-config", file]
+    assert run([kafka_bin / "kafka-topics.sh", *connect, "--list"]).stdout.split() == [topic]

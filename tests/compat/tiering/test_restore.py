@@ -33,7 +33,7 @@ def test_everything_works_after_all_disks_are_lost_under_load(new_store, new_sit
                 name="orders",
                 partitions=3,
             )
-            lost.topic({"key.versions": "true"}, name="seats")
+            lost.topic({"key.versions": "true", "deletion.protection": "true"}, name="seats")
             lost.cli.run("key", "append", "seats", "a1", "free", "held", "--expect", 0)
             with connect(lost, login=lost.admin) as registry:
                 schema = registry.register_schema("events-value", avro(ID))
@@ -76,6 +76,7 @@ def test_everything_works_after_all_disks_are_lost_under_load(new_store, new_sit
             with connect(site, login=site.admin) as registry:
                 assert registry.get_latest_version("events-value").schema_id == schema
                 assert registry.register_schema("events-value", avro(ID, NOTE)) > schema + 1000
+            assert "is protected" in site.cli.error("topic", "delete", "seats", "-y")
             site.cli.run("key", "append", "seats", "a1", "sold", "--expect", 2)
             assert (
                 site.cli.run("key", "history", "seats", "a1", "-f", "%n %v,")

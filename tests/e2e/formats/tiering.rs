@@ -59,7 +59,7 @@ pub(super) async fn check_restore(sample: &Path) {
     let variables = copy_bucket(sample, &stage).into_iter().collect();
     stage.cluster.broker_mut(1).set_variables(variables);
     stage.start_all().await;
-    out(&stage, "cluster restore --yes", "");
+    out(&stage, "cluster restore --yes --wait 2m", "");
     check_topic(&stage, IN_SNAPSHOT);
 }
 

@@ -1,0 +1,109 @@
+"""The administrative commands together with transactions, backups, compaction and queues."""
+
+import json
+
+import pytest
+from harness.amqp import declare, drain, send
+from harness.processes import TIMEOUT_S, wait_until
+from harness.rdkafka import unique
+from harness.records import numbered
+from sqs.clients import Queue, connect
+
+pytestmark = pytest.mark.tidelog_only
+
+PROTECT = "deletion.protection=true"
+
+
+def test_a_transaction_commits_once_although_its_connections_are_closed(cli, rdkafka, topic):
+    name = unique("payments")
+    producer = rdkafka.producer(transactional_id=name, client_id=name)
+    producer.init_transactions(TIMEOUT_S)
+    producer.begin_transaction()
+    values = [b"first", b"second", b"third"]
+    for value in values:
+        producer.produce(topic, value, partition=0)
+        assert producer.flush(TIMEOUT_S) == 0
+        # The client may drop an idle connection by itself.
+        closed = [
+            cli.succeeds("connection", "close", connection["id"], "-y")
+            for connection in cli.query("connection", "list", name)
+        ]
+        assert any(closed)
+    assert cli.consume(topic) == []
+    producer.commit_transaction(TIMEOUT_S)
+    assert [
+        record.value for record in wait_until(lambda: cli.consume(topic), "the commit")
+    ] == values
+
+
+def test_a_backup_and_a_copy_keep_the_protection(cli, topic, tmp_path):
+    cli.run("topic", "config", topic, "--set", PROTECT)
+    cli.produce(topic, numbered(3))
+    cli.run("topic", "export", topic, "--to", tmp_path / "backup")
+    cli.run("topic", "import", tmp_path / "backup", "--into", f"{topic}-restored")
+    cli.run(
+        "topic", "copy", topic, f"{topic}-copy", "--partitions=2", "--partitioner=murmur2", "-y"
+    )
+    for name in (f"{topic}-restored", f"{topic}-copy"):
+        assert "is protected" in cli.error("topic", "delete", name, "-y")
+        assert len(cli.consume(name)) == 3
+
+
+def test_a_backup_has_the_changed_settings_of_a_queue(cli, new_broker, tmp_path):
+    queue, other = unique("jobs"), new_broker().cli
+    cli.run("queue", "create", queue, "--no-dead-letter-queue")
+    cli.run("queue", "send", queue, "done", "waiting")
+    cli.run("queue", "receive", queue)
+    changed = cli.query("queue", "config", queue, "--set=lease=7m", "--set=length_max=9")
+    cli.run("topic", "export", queue, "--to", tmp_path / "backup")
+    other.run("topic", "import", tmp_path / "backup", "-r", 1)
+    assert other.query("queue", "config", queue) == changed
+    assert other.run("queue", "receive", queue).split() == ["waiting"]
+
+
+def test_an_amqp_queue_starts_empty_on_the_protected_topic_of_a_deleted_one(cli, amqp):
+    channel = amqp.channel()
+    channel.confirm_delivery()
+    queue = declare(channel)
+    send(channel, queue, b"old")
+    cli.run("topic", "config", queue, "--set", PROTECT)
+    channel.queue_delete(queue)
+    channel.queue_declare(queue, durable=True)
+    send(channel, queue, b"new")
+    assert drain(channel, queue) == [b"new"]
+
+
+def test_an_sqs_queue_starts_empty_on_the_protected_topic_of_a_deleted_one(cli, cluster):
+    sqs, name = connect(cluster.listeners["sqs"][1]), unique("jobs")
+    url = Queue(sqs, name).url
+    sqs.send_message(QueueUrl=url, MessageBody="old")
+    cli.run("topic", "config", name, "--set", PROTECT)
+    sqs.delete_queue(QueueUrl=url)
+    sqs.send_message(QueueUrl=Queue(sqs, name).url, MessageBody="new")
+    received = sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=10, WaitTimeSeconds=10)
+    assert [message["Body"] for message in received["Messages"]] == ["new"]
+
+
+def test_keys_with_a_schema_are_equal_however_their_json_is_written(cli):
+    """Compaction and partitioning compare bytes."""
+    topic = unique("seats")
+    fields = [{"name": "row", "type": "int"}, {"name": "seat", "type": "int", "default": 1}]
+    schema = json.dumps({"type": "record", "name": "Seat", "fields": fields})
+    cli.run(
+        "topic", "create", topic, "-c", "cleanup.policy=compact", "-c", "key.schema.validation=full"
+    )
+    cli.run("schema", "register", f"{topic}-key", "-", "--type", "avro", stdin=schema)
+    cli.run("produce", topic, "--key-schema", "-k", '{"seat": 1, "row": 7}', stdin="sold")
+    cli.run("produce", topic, "--key-schema", "-k", '{"row":7}', "--tombstone")
+    sold, deleted = cli.consume(topic)
+    assert (deleted.key, deleted.value) == (sold.key, None)
+
+
+def test_a_lower_limit_dead_letters_the_waiting_records(cli):
+    queue = unique("jobs")
+    cli.run("queue", "create", queue)
+    cli.run("queue", "send", queue, "first", "second", "third")
+    cli.run("queue", "config", queue, "--set=length_max=1")
+    assert cli.run("queue", "receive", f"{queue}.dlq", "-n", 2).split() == ["first", "second"]
+    cli.run("queue", "config", queue, "--set=ttl=1s")
+    assert cli.run("queue", "receive", f"{queue}.dlq").split() == ["third"]
