@@ -1,9 +1,11 @@
 """Child processes, and polling for their effects."""
 
+import fcntl
 import os
 import random
 import socket
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -17,6 +19,10 @@ TIMEOUT_S = 60.0
 # Below the ephemeral range, so that no client takes the port of a broker that is restarting.
 PORTS = range(20_000, 30_000)
 _ports = iter(random.sample(PORTS, len(PORTS)))
+# Test runs on one machine reserve a port by locking the byte at that position.
+_reservations = os.open(
+    f"{tempfile.gettempdir()}/tidelog-ports-{os.getuid()}", os.O_RDWR | os.O_CREAT, 0o600
+)
 
 
 def free_port() -> int:
@@ -24,6 +30,7 @@ def free_port() -> int:
     for port in _ports:
         with socket.socket() as probe:
             try:
+                fcntl.lockf(_reservations, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
