@@ -12,7 +12,7 @@
 //! mutate   the mutations
 //! targets  the decoders, with their samples and allocation limits
 //! ```
-//! `docs/testing.md` lists the decoders; a test compares the list with the code.
+//! `decoders.md` lists the decoders; a test compares the list with the code.
 
 pub mod corpus;
 pub mod engine;

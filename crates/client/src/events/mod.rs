@@ -7,7 +7,7 @@
 //! - A [`Projection`] keeps a view up to date from a topic, and applies each record once.
 //! - A [`Saga`] is an aggregate whose events make something happen, now or after a delay.
 //!
-//! `docs/event-sourcing.md`, `docs/event-sourcing.md` and `docs/event-sourcing.md` each have an example.
+//! `docs/event-sourcing.md` has an example of each.
 
 mod aggregate;
 mod event;

@@ -45,6 +45,7 @@ These limits bound a broker's memory. The maximum is the sum of:
 - {IN_FLIGHT_COPIES} x `limits.in_flight_bytes`, {FETCH_COPIES} x `limits.fetch_bytes` and `limits.receive_bytes`
 - `limits.receive_bytes` again for uncommitted messages, if the AMQP listener is on
 - `limits.fetch_bytes` again for fetch sessions, if the Kafka listener is on
+- `remote.cache`, and one object of up to 48MiB for each of `remote.uploads`, if `remote.url` is set
 - an HTTP/2 window or Kafka buffers of {} for each of `limits.connections`
 - {} for each connection that a listener with TLS allows, including the internal one
 - {} for each of `limits.calls`, and {} for each of `limits.fetch_streams`
@@ -57,7 +58,8 @@ windows at once. The metric `tidelog_memory_bytes_max` reports the sum for the e
 If a topic allows larger batches than the default, add one such batch per fetch stream. Queues add
 up to 400 bytes per leased, delayed or held-back record. The index adds up to 256MiB with 10,000,000 keys,
 if any topic has `key.index` or any queue has a deduplication window. Registered schemas add their size,
-and the parsed form of at most 8MiB of them. Traffic between brokers is not included, because clients have no access to the internal listener.
+and the parsed form of at most 8MiB of them. Mirrors add the memory for their sources' responses.
+Traffic between brokers is not included, because clients have no access to the internal listener.
 
 ## Open files
 

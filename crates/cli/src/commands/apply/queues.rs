@@ -235,6 +235,7 @@ pub(super) fn export(
     mut exchanges: Vec<ExchangeDescription>,
 ) -> (Vec<QueueSpec>, Vec<ExchangeSpec>) {
     let lasting = Vec::from_iter(queues.iter().filter(|queue| !is_temporary(queue)).cloned());
+    // A binding may also name a queue that was created after `queues` was listed.
     let keys = Destinations::from_iter(
         lasting.iter().map(|queue| queue_key(&queue.namespace, &queue.name)),
     );
