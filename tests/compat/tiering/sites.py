@@ -11,6 +11,7 @@ from mirror.sites import Site
 
 GAP = 10**9
 SEGMENT_BYTES = 16 << 10
+FIRST_SEGMENT = f"{0:020}.log"
 TIERED = {
     "remote.storage.enable": "true",
     "remote.upload.interval.ms": "500",
@@ -45,6 +46,9 @@ class Tiered(Site):
             self.fill(topic, 300 if start == 200 else 100, start)
             self.cli.run("remote", "flush", topic)
         self.wait_for_eviction(topic, 250)
+        # That status is the leader's. A follower evicts later, and may become the leader.
+        has_start = lambda broker: self.file_sizes(topic, broker, FIRST_SEGMENT)
+        wait_until(lambda: not any(map(has_start, self.ids)), "eviction on all brokers")
         return topic
 
     def status(self, topic):
