@@ -163,8 +163,8 @@ def test_the_java_properties_of_the_manual_log_in(kafka_bin, cluster, tool, tmp_
     page = (Path(__file__).parents[3] / "docs/security.md").read_text()
     properties = re.search(r"```properties\n(.*?)```", page, re.DOTALL)[1]
     cluster.security("CreateUser", name="alice", password="PASSWORD")
-    file = tmp_path / "client.properties"
-    file.write_text(properties.replace("ca.pem", str(cluster.client.ca)))
+    file = tmp_path / "alice.properties"
+    file.write_text(properties.replace("ca.pem", str(cluster.client.ca.cert)))
     topic = unique("orders")
     tool(f"kafka-topics --create --topic {topic}")
     cluster.allow("User:alice", topic, "billing")
