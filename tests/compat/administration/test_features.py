@@ -7,7 +7,7 @@ from harness.amqp import declare, drain, send
 from harness.processes import TIMEOUT_S, wait_until
 from harness.rdkafka import unique
 from harness.records import numbered
-from sqs.clients import Queue, connect
+from sqs.clients import Queue, bodies, connect
 
 pytestmark = pytest.mark.tidelog_only
 
@@ -75,13 +75,13 @@ def test_an_amqp_queue_starts_empty_on_the_protected_topic_of_a_deleted_one(cli,
 
 def test_an_sqs_queue_starts_empty_on_the_protected_topic_of_a_deleted_one(cli, cluster):
     sqs, name = connect(cluster.listeners["sqs"][1]), unique("jobs")
-    url = Queue(sqs, name).url
-    sqs.send_message(QueueUrl=url, MessageBody="old")
+    old = Queue(sqs, name)
+    old.send("old")
     cli.run("topic", "config", name, "--set", PROTECT)
-    sqs.delete_queue(QueueUrl=url)
-    sqs.send_message(QueueUrl=Queue(sqs, name).url, MessageBody="new")
-    received = sqs.receive_message(QueueUrl=url, MaxNumberOfMessages=10, WaitTimeSeconds=10)
-    assert [message["Body"] for message in received["Messages"]] == ["new"]
+    old.call("delete_queue")
+    new = Queue(sqs, name)
+    new.send("new")
+    assert bodies(new.poll(MaxNumberOfMessages=10, WaitTimeSeconds=10)) == ["new"]
 
 
 def test_keys_with_a_schema_are_equal_however_their_json_is_written(cli):
