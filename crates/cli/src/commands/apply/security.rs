@@ -18,7 +18,7 @@ use super::input::Declarations;
 use super::plan::{Plan, Resource};
 use crate::terminal::{Failure, secret};
 
-/// Brokers accept this many ACLs in one call, whether it creates or deletes them.
+/// The ACLs per call. Brokers accept this many in a deletion, and more in a creation.
 const CALL_ACLS_MAX: usize = 1_000;
 /// The owner of the quotas for users that have none of their own.
 const DEFAULT_OWNER: &str = "(default)";
