@@ -51,6 +51,10 @@ impl Default for RemoteConfig {
 }
 
 impl RemoteConfig {
+    /// An object can exceed its target size by one batch.
+    pub(crate) const OBJECT_BYTES_MAX: u64 =
+        tidelog_remote::OBJECT_BYTES + tidelog_types::batch::BATCH_BYTES_MAX as u64;
+
     /// The store, if one is configured.
     pub(crate) fn cloud(&self) -> Option<CloudConfig> {
         let mut cloud = CloudConfig::new(self.url.clone()?, read_text);
@@ -71,8 +75,7 @@ impl RemoteConfig {
 
     /// The most memory that downloads and uploads take.
     pub(crate) fn memory_bytes_max(&self) -> u64 {
-        let object_bytes_max =
-            tidelog_remote::OBJECT_BYTES + tidelog_types::batch::BATCH_BYTES_MAX as u64;
-        self.url.as_ref().map_or(0, |_| self.cache.0 + u64::from(self.uploads) * object_bytes_max)
+        let uploads = u64::from(self.uploads) * Self::OBJECT_BYTES_MAX;
+        self.url.as_ref().map_or(0, |_| self.cache.0 + uploads)
     }
 }

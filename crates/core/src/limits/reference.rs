@@ -12,7 +12,7 @@ use super::memory::{
     OPEN_FILES_BASE, SUBSCRIPTIONS_BYTES, decompressed_bytes,
 };
 use super::*;
-use crate::config::{ByteSize, Config};
+use crate::config::{ByteSize, Config, RemoteConfig};
 
 /// Generates `docs/limits.md`, the reference of all limits.
 #[must_use]
@@ -45,7 +45,7 @@ These limits bound a broker's memory. The maximum is the sum of:
 - {IN_FLIGHT_COPIES} x `limits.in_flight_bytes`, {FETCH_COPIES} x `limits.fetch_bytes` and `limits.receive_bytes`
 - `limits.receive_bytes` again for uncommitted messages, if the AMQP listener is on
 - `limits.fetch_bytes` again for fetch sessions, if the Kafka listener is on
-- `remote.cache`, and one object of up to 48MiB for each of `remote.uploads`, if `remote.url` is set
+- `remote.cache`, and one object of up to {} for each of `remote.uploads`, if `remote.url` is set
 - an HTTP/2 window or Kafka buffers of {} for each of `limits.connections`
 - {} for each connection that a listener with TLS allows, including the internal one
 - {} for each of `limits.calls`, and {} for each of `limits.fetch_streams`
@@ -71,6 +71,7 @@ file that has unsynced writes before it closes it, so a low limit costs throughp
 ",
         size(MEMORY_BASE),
         size(UNFLUSHED_BYTES_MAX),
+        size(RemoteConfig::OBJECT_BYTES_MAX),
         size(CONNECTION_WINDOW_BYTES.into()),
         size(tidelog_tls::CONNECTION_BYTES as u64),
         size(CALL_BYTES),
