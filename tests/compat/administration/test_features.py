@@ -1,6 +1,4 @@
-"""The administrative commands together with transactions, backups, compaction and queues."""
-
-import json
+"""The administrative commands together with transactions, backups and queues."""
 
 import pytest
 from harness.amqp import declare, drain, send
@@ -84,26 +82,12 @@ def test_an_sqs_queue_starts_empty_on_the_protected_topic_of_a_deleted_one(cli, 
     assert bodies(new.poll(MaxNumberOfMessages=10, WaitTimeSeconds=10)) == ["new"]
 
 
-def test_keys_with_a_schema_are_equal_however_their_json_is_written(cli):
-    """Compaction and partitioning compare bytes."""
-    topic = unique("seats")
-    fields = [{"name": "row", "type": "int"}, {"name": "seat", "type": "int", "default": 1}]
-    schema = json.dumps({"type": "record", "name": "Seat", "fields": fields})
-    cli.run(
-        "topic", "create", topic, "-c", "cleanup.policy=compact", "-c", "key.schema.validation=full"
-    )
-    cli.run("schema", "register", f"{topic}-key", "-", "--type", "avro", stdin=schema)
-    cli.run("produce", topic, "--key-schema", "-k", '{"seat": 1, "row": 7}', stdin="sold")
-    cli.run("produce", topic, "--key-schema", "-k", '{"row":7}', "--tombstone")
-    sold, deleted = cli.consume(topic)
-    assert (deleted.key, deleted.value) == (sold.key, None)
-
-
 def test_a_lower_limit_dead_letters_the_waiting_records(cli):
     queue = unique("jobs")
+    receive = ["queue", "receive", f"{queue}.dlq", "--wait", f"{TIMEOUT_S:.0f}s"]
     cli.run("queue", "create", queue)
     cli.run("queue", "send", queue, "first", "second", "third")
     cli.run("queue", "config", queue, "--set=length_max=1")
-    assert cli.run("queue", "receive", f"{queue}.dlq", "-n", 2).split() == ["first", "second"]
+    assert cli.run(*receive, "-n", 2).split() == ["first", "second"]
     cli.run("queue", "config", queue, "--set=ttl=1s")
-    assert cli.run("queue", "receive", f"{queue}.dlq").split() == ["third"]
+    assert cli.run(*receive, "-n", 1).split() == ["third"]

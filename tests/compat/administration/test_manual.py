@@ -14,7 +14,7 @@ import pty
 import re
 import select
 import subprocess
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -91,6 +91,19 @@ def test_the_commands_of_a_page_work(page, pytestconfig, tmp_path):
         text = f"export TIDELOG_TLS_CA={admin}/ca.pem TIDELOG_TOKEN_FILE={admin}/token\n{text}"
     with dev(binary, tmp_path, *flags):
         run_on_terminal(text, tmp_path)
+
+
+@pytest.mark.slow
+def test_the_local_configuration_files_form_a_cluster(pytestconfig, tmp_path):
+    binary = pytestconfig.getoption("binary")
+    cli = Cli(binary, "127.0.0.1:7071")
+    with ExitStack() as brokers:
+        for file in ROOT.glob("deploy/local/*.toml"):
+            brokers.enter_context(Process([binary, "server", "-c", file], tmp_path / file.stem))
+        create = ["topic", "create", "orders", "--replication-factor", 3, "--if-not-exists"]
+        wait_until(lambda: cli.succeeds(*create), "three brokers")
+        cli.run("produce", "orders", stdin="created")
+        assert [record.value for record in cli.consume("orders")] == [b"created"]
 
 
 def test_the_sample_data_is_produced_and_consumed_also_after_a_restart(pytestconfig, tmp_path):
