@@ -1,4 +1,4 @@
-"""The figures in docs/tiering.md."""
+"""The figures in docs/benchmarks.md."""
 
 import statistics
 import time
