@@ -51,7 +51,7 @@ impl Default for RemoteConfig {
 }
 
 impl RemoteConfig {
-    /// An object can exceed its target size by one batch.
+    /// The size of the largest uploaded object: the target size, plus one record batch.
     pub(crate) const OBJECT_BYTES_MAX: u64 =
         tidelog_remote::OBJECT_BYTES + tidelog_types::batch::BATCH_BYTES_MAX as u64;
 

@@ -18,7 +18,7 @@ use super::input::Declarations;
 use super::plan::{Plan, Resource};
 use crate::terminal::{Failure, secret};
 
-/// The ACLs per call. Brokers accept this many in a deletion, and more in a creation.
+/// The most ACLs that one request creates or deletes. This is the brokers' limit for deletions.
 const CALL_ACLS_MAX: usize = 1_000;
 /// The owner of the quotas for users that have none of their own.
 const DEFAULT_OWNER: &str = "(default)";
