@@ -13,6 +13,7 @@ import os
 import pty
 import re
 import select
+import socket
 import subprocess
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -97,6 +98,8 @@ def test_the_commands_of_a_page_work(page, pytestconfig, tmp_path):
 def test_the_local_configuration_files_form_a_cluster(pytestconfig, tmp_path):
     binary = pytestconfig.getoption("binary")
     cli = Cli(binary, "127.0.0.1:7071")
+    # The files have fixed ports. This fails if the test would write to another cluster there.
+    socket.create_server(("127.0.0.1", 7071)).close()
     with ExitStack() as brokers:
         for file in ROOT.glob("deploy/local/*.toml"):
             brokers.enter_context(Process([binary, "server", "-c", file], tmp_path / file.stem))
