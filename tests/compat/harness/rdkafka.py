@@ -26,6 +26,9 @@ from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic, OffsetS
 from .processes import TIMEOUT_S, wait_until
 from .records import Record
 
+# The config of a topic that is compacted soon after each write.
+COMPACT = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}
+
 
 def unique(prefix: str) -> str:
     """Returns a topic or group name that no other test on the shared cluster uses."""

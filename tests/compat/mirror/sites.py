@@ -11,7 +11,6 @@ from harness.rdkafka import Rdkafka, to_record, unique
 from harness.transactions import read_all
 
 GAP = 100_000_000
-COMPACT = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}
 
 
 class WithClients:

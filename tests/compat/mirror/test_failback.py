@@ -3,11 +3,11 @@
 import pytest
 from confluent_kafka import KafkaError
 from harness.processes import TIMEOUT_S, wait_until
-from harness.rdkafka import raises
+from harness.rdkafka import COMPACT, raises
 from harness.records import numbered
 from harness.tails import CLIENTS, Tail
 
-from .sites import COMPACT, GAP
+from .sites import GAP
 
 pytestmark = pytest.mark.tidelog_only
 

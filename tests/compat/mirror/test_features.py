@@ -7,11 +7,11 @@ import pytest
 from confluent_kafka import KafkaError
 from harness.amqp import Pika
 from harness.processes import TIMEOUT_S, wait_until
-from harness.rdkafka import raises, unique
+from harness.rdkafka import COMPACT, raises, unique
 from harness.records import CODECS, Record, numbered, varied
 from registry.clients import ID, ITEM, NOTE, avro, connect
 
-from .sites import COMPACT, GAP
+from .sites import GAP
 
 pytestmark = pytest.mark.tidelog_only
 

@@ -3,10 +3,10 @@
 import pytest
 from confluent_kafka import TopicPartition
 from harness.processes import TIMEOUT_S, wait_until
-from harness.rdkafka import result
+from harness.rdkafka import COMPACT, result
 from harness.records import CODECS
 
-from .sites import COMPACT, Source
+from .sites import Source
 
 pytestmark = [pytest.mark.jvm, pytest.mark.tidelog_only]
 

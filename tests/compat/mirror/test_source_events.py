@@ -6,10 +6,8 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import NewPartitions
 from harness.processes import run, wait_until
-from harness.rdkafka import result
+from harness.rdkafka import COMPACT, result
 from harness.records import Record, numbered
-
-from .sites import COMPACT
 
 pytestmark = [pytest.mark.jvm, pytest.mark.tidelog_only]
 

@@ -4,14 +4,14 @@ from contextlib import closing
 
 import pytest
 from harness.processes import wait_until
+from harness.rdkafka import COMPACT
 from kafka import KafkaConsumer, TopicPartition
 
 pytestmark = pytest.mark.tidelog_only
 
 
 def test_a_session_continues_after_compaction_and_a_restore(operator, rdkafka, tmp_path):
-    config = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}
-    topic = rdkafka.create_topic(config=config)
+    topic = rdkafka.create_topic(config=COMPACT)
     operator.run("queue", "create", topic)
     consumer = KafkaConsumer(bootstrap_servers=rdkafka.bootstrap, fetch_max_wait_ms=50)
 

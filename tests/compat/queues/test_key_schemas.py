@@ -4,7 +4,7 @@ import json
 
 import pytest
 from harness.processes import wait_until
-from mirror.sites import COMPACT
+from harness.rdkafka import COMPACT
 
 pytestmark = pytest.mark.tidelog_only
 

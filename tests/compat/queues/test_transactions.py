@@ -5,6 +5,7 @@ import time
 import pytest
 from harness.amqp import declare, drain, numbers, send
 from harness.processes import TIMEOUT_S, wait_until
+from harness.rdkafka import COMPACT
 from harness.transactions import has_open_transaction
 
 from .operations import begin
@@ -63,8 +64,7 @@ def test_sends_and_appends_share_their_ids_behind_an_open_transaction(operator, 
 
 @pytest.mark.slow
 def test_compacted_records_are_counted_as_dropped(operator, rdkafka):
-    config = {"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0.01"}
-    topic = rdkafka.create_topic(config=config)
+    topic = rdkafka.create_topic(config=COMPACT)
     assert "compacted" in operator.run("queue", "create", topic)
     sent = 0
 

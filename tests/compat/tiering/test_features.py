@@ -7,9 +7,8 @@ import pytest
 from harness.amqp import Pika, get
 from harness.console import Http
 from harness.processes import TIMEOUT_S, wait_until
-from harness.rdkafka import unique
+from harness.rdkafka import COMPACT, unique
 from harness.records import Record, numbered
-from mirror.sites import COMPACT
 from mirror.sites import GAP as MIRROR_GAP
 from sqs.clients import connect
 
