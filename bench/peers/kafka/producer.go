@@ -47,6 +47,8 @@ func newProducer(o Options, extra ...kgo.Opt) (*Producer, error) {
 		// takes. This is the retry backoff of the Java client.
 		kgo.MetadataMinAge(100 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
+		// A Kafka broker can learn of a new topic later than the default of 4 retries allows.
+		kgo.UnknownTopicRetries(300),
 	}, extra...)...)
 	producer := &Producer{Client: client, options: o}
 	random := rand.NewChaCha8([32]byte{})
