@@ -1,37 +1,68 @@
 """A kept cluster is measured only once its cost has stopped falling."""
 
+import os
 import sys
+import threading
+import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest import mock
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tidebench import machine, options
+from tidebench import jit, machine, options
 from tidebench.measuring import written_bytes_per_s
 from tidebench.peers import contenders
 from tidebench.peers.kafka import KafkaCluster
 from tidebench.session import Session
-from tidebench.warmup import TRIALS_MAX, WarmUp
+from tidebench.warmup import TRIALS_MAX, Trial, WarmUp
 
 
 class Trials(unittest.TestCase):
     def test_trials_continue_while_the_cost_falls(self):
         costs = [100, 80, 60, 50, 52, 40, 30, 31, 29]
         warm_up = WarmUp()
-        self.assertTrue(warm_up.ensure("load", iter(costs).__next__))
+        self.assertTrue(warm_up.ensure("load", map(Trial, costs).__next__))
         self.assertEqual(warm_up.costs["load"], costs)
 
     def test_a_new_cluster_gets_a_minute_of_load_and_every_later_turn_a_trial(self):
         warm_up = WarmUp()
         for load in ("first", "second", "first"):
-            self.assertTrue(warm_up.ensure(load, lambda: 10))
+            self.assertTrue(warm_up.ensure(load, lambda: Trial(10)))
         self.assertEqual(warm_up.costs, {"first": [10] * (6 + 1), "second": [10] * 3})
 
     def test_a_cost_that_keeps_falling_is_reported(self):
-        costs = (0.9**trial for trial in range(TRIALS_MAX))
+        costs = (Trial(0.9**trial) for trial in range(TRIALS_MAX))
         self.assertFalse(WarmUp().ensure("load", costs.__next__))
+
+    def test_a_stable_cost_is_not_enough_while_the_jit_is_busy(self):
+        trials = [Trial(3800, jit_percent=30)] * 9 + [Trial(3800, jit_percent=5)]
+        warm_up = WarmUp()
+        self.assertTrue(warm_up.ensure("load", iter(trials).__next__))
+        self.assertEqual(len(warm_up.costs["load"]), len(trials))
+
+    def test_a_jit_that_stays_busy_is_reported(self):
+        self.assertFalse(WarmUp().ensure("load", lambda: Trial(3800, jit_percent=30)))
+
+
+class Compilers(unittest.TestCase):
+    def test_only_compiler_threads_count(self):
+        def work_as_a_compiler():
+            Path("/proc/thread-self/comm").write_text("C2 CompilerThread0")
+            while time.thread_time() < 0.1:
+                pass
+            return threading.get_native_id()
+
+        with ThreadPoolExecutor(1) as pool:
+            thread = pool.submit(work_as_a_compiler).result()
+            seconds = jit.compiler_seconds([os.getpid()])
+        self.assertEqual(list(seconds), [thread])
+        self.assertGreater(seconds[thread], 0.05)
+
+    def test_a_thread_that_ended_does_not_hide_the_work_of_the_others(self):
+        self.assertEqual(jit.seconds_between({1: 50, 2: 3}, {2: 5, 3: 1}), 3)
 
 
 class KeptClusters(unittest.TestCase):

@@ -63,6 +63,7 @@ for _name, _workload in WORKLOADS.items():
     MEASURES += (
         Measure(_name, "records_per_s", "acked records", "records/s"),
         Measure(_name, "cpu_us", "CPU of all brokers per record", "µs", 1),
+        Measure(_name, "jit_percent", "JIT compilers' share of it", "%"),
         Measure(_name, "client_cpu_us", "CPU of the load per record", "µs", 1),
         Measure(_name, "rss_mib", "memory of a broker", "MiB"),
         Measure(_name, "elections", "elections", "count"),

@@ -4,11 +4,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from . import jit
 from .options import Options
 from .peers.base import PARTITIONS, Cluster, check_verified
 from .peers.kafka_load import KafkaProtocolCluster
 from .processes import cpu_seconds
-from .warmup import TRIAL_S, WarmUp
+from .warmup import TRIAL_S, Trial, WarmUp
 from .workloads import WORKLOADS, Workload
 
 # A load that reaches less than this share of its rate has latencies that only show its backlog.
@@ -39,13 +40,18 @@ class Figures:
     def workload(self, workload: Workload, seconds: float) -> Values:
         """Runs a workload, and adds what it cost the brokers after the warm-up."""
         used = []
+        compiled = []
 
         def read_cpu() -> None:
             used.append(sum(cpu_seconds(pid) for pid in self.cluster.pids()))
+            compiled.append(jit.compiler_seconds(self.cluster.pids()))
 
         found = warned(self.cluster.run_workload(workload, seconds, read_cpu))
         read_cpu()
-        found["cpu_us"] = (used[-1] - used[-2]) * 1e6 / max(1, found["records"])
+        cpu_s = used[-1] - used[-2]
+        jit_s = jit.seconds_between(compiled[-2], compiled[-1])
+        found["cpu_us"] = cpu_s * 1e6 / max(1, found["records"])
+        found["jit_percent"] = 100 * jit_s / cpu_s if cpu_s else 0
         found["rss_mib"] = self.cluster.memory()
         return check_rate(found, workload.rate, seconds) if workload.rate else found
 
@@ -87,9 +93,10 @@ def warm_for(figure: str, options: Options, cluster: KafkaProtocolCluster, warm_
     """Warms a kept cluster up for the load of `figure`. Returns whether it is warm."""
     workload = workload_of(figure, options)
 
-    def trial() -> float:
+    def trial() -> Trial:
         try:
-            return float(Figures(options, cluster).workload(workload, TRIAL_S)["cpu_us"])
+            found = Figures(options, cluster).workload(workload, TRIAL_S)
+            return Trial(found["cpu_us"], found["jit_percent"])
         finally:
             cluster.clean()
 

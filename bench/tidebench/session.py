@@ -129,7 +129,7 @@ class Session:
             for figure in figures:
                 if not warm_for(figure, self.options, cluster, warm_up):
                     self.fail(contender, figure, repetition,
-                              "the CPU time per record was still falling after the warm-up")
+                              "after the warm-up, the cost was still falling or the JIT was busy")
             for figure in figures:
                 self.note(repetition, contender, figure, taken.method(figure))
         finally:
