@@ -8,7 +8,7 @@ from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 from harness.cli import Cli
 from harness.clusters import Cluster
 from harness.processes import TIMEOUT_S, wait_until
-from harness.rdkafka import Rdkafka, raises, result, unique
+from harness.rdkafka import Rdkafka, list_topics, raises, result, unique
 from harness.transactions import has_open_transaction, values
 
 
@@ -71,7 +71,7 @@ def test_offsets_are_sent_after_the_group_coordinator_was_killed(own_cluster: Cl
         own_cluster.brokers[coordinator].kill()
 
         def knows_of_the_kill() -> bool:
-            partition = producer.list_topics(timeout=TIMEOUT_S).topics[topic].partitions[0]
+            partition = list_topics(producer)[topic].partitions[0]
             return coordinator not in partition.isrs
 
         wait_until(knows_of_the_kill, "the producer to refresh its metadata")

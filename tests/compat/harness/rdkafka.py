@@ -56,6 +56,23 @@ def to_record(message: Message) -> Record:
     return Record(message.offset(), message.timestamp()[1], message.key(), message.value(), headers)
 
 
+def list_topics(client: AdminClient | Producer) -> dict[str, Any]:
+    """Lists all topics, even if a broker has just been killed.
+
+    librdkafka keeps the request with the broker that it chose first, until the timeout.
+    """
+
+    def attempt() -> Any:
+        try:
+            return client.list_topics(timeout=3)
+        except KafkaException as error:
+            if error.args[0].code() not in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
+                raise
+            return None
+
+    return wait_until(attempt, "a broker to list the topics").topics
+
+
 class Rdkafka:
     """Creates clients of one cluster, and closes its consumers at the end of the test."""
 
@@ -108,7 +125,7 @@ class Rdkafka:
             wait_until(is_known, f"{address} to list {topic}")
 
     def topics(self) -> dict[str, Any]:
-        return self.admin.list_topics(timeout=TIMEOUT_S).topics
+        return list_topics(self.admin)
 
     def leader(self, topic: str, partition: int = 0) -> int:
         return self.topics()[topic].partitions[partition].leader
