@@ -10,10 +10,10 @@ use tidelog_fuzz::targets;
 /// Paths under `crates` that read no untrusted bytes: generated code, test support, and code that
 /// parses the user's own input.
 const ELSEWHERE: [&str; 5] =
-    ["proto/src/gen/", "cli/", "testing/", "log/src/sim/", "core/src/faults/"];
+    ["proto/src/gen/", "commands/", "testing/", "log/src/sim/", "core/src/faults/"];
 
 /// Exceptions to [`ELSEWHERE`] that do decode files.
-const HERE: [&str; 2] = ["cli/src/commands/backup", "cli/src/terminal/record/json.rs"];
+const HERE: [&str; 2] = ["commands/src/commands/backup", "commands/src/terminal/record/json.rs"];
 
 /// Matches a function signature. A function that takes bytes and can fail counts as a decoder.
 const DECODER: &str = r"fn\s+(\w+)\s*(?:<[^(]*>)?\s*\(((?:[^()]|\([^()]*\))*)\)\s*->\s*([^{;]+)";

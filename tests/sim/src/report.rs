@@ -86,6 +86,7 @@ const SIMULATED: &[&str] = &[
     "proto",
     "tests/sim",
     ":!crates/cli",
+    ":!crates/commands",
     ":!*/tests/*",
     ":!*.md",
     // These files only produce the report.

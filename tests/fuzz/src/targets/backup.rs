@@ -1,6 +1,6 @@
 //! Backup files, as the command line reads them.
 
-use tidelog::backup::rewritten;
+use tidelog_commands::backup::rewritten;
 
 use crate::engine::Target;
 
@@ -12,7 +12,10 @@ const DIGITS: usize = 8;
 pub(super) const BACKUP: Target = Target {
     name: "backup",
     samples: || {
-        vec![include_bytes!("../../../../crates/cli/src/commands/backup/golden.backup").to_vec()]
+        vec![
+            include_bytes!("../../../../crates/commands/src/commands/backup/golden.backup")
+                .to_vec(),
+        ]
     },
     run: |input| {
         let verdict = super::verdict(rewritten(input), |once| {

@@ -1,6 +1,7 @@
 //! `tidelog version`: prints the build's version, feature levels and file format versions.
 
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use serde::Serialize;
 use tidelog_broker::{Format, formats};
@@ -10,8 +11,7 @@ use crate::commands::backup;
 use crate::terminal::output;
 use crate::terminal::{Column, Failure, Globals, Page};
 
-/// The commit that this binary was built from, or `unknown`.
-pub(crate) const COMMIT: &str = env!("TIDELOG_COMMIT");
+static COMMIT: OnceLock<&str> = OnceLock::new();
 
 const KIND: &str = "version";
 
@@ -47,6 +47,16 @@ pub(crate) fn run(globals: &Globals) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Records the commit, which only the top-level crate knows.
+pub(crate) fn set_commit(commit: &'static str) {
+    COMMIT.get_or_init(|| commit);
+}
+
+/// The commit that this binary was built from, or `unknown`.
+pub(crate) fn commit() -> &'static str {
+    COMMIT.get().unwrap_or(&"unknown")
+}
+
 /// Returns the output of `tidelog version -o json`.
 pub(crate) fn json() -> Result<Vec<u8>, Failure> {
     output::json(KIND, &Version::of_this_build())
@@ -59,7 +69,7 @@ impl Version {
         let view = |Format { name, version }| FormatView { name, version };
         Self {
             version: env!("CARGO_PKG_VERSION"),
-            commit: COMMIT,
+            commit: commit(),
             feature_levels: Levels { min: min.0, max: max.0 },
             formats: formats().into_iter().chain([backup]).map(view).collect(),
         }

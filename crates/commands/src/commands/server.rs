@@ -13,8 +13,7 @@ use tidelog_broker::config::{ConfigError, LogFormat};
 use tidelog_broker::{Broker, Environment, LogFilter, Settings, StartError, logging};
 use tracing::{error, warn};
 
-use crate::commands::doctor;
-use crate::commands::version::COMMIT;
+use crate::commands::{doctor, version};
 use crate::lab::local;
 use crate::terminal::{Failure, Globals, Interrupt, chain, parse_duration, runtime};
 
@@ -157,7 +156,7 @@ async fn serve(
     let mut environment = Environment::system(&config)
         .map_err(|error| Failure::because("cannot start the broker's threads", &error))?;
     environment.log_filter = Some(filter);
-    environment.software = tidelog_broker::software(COMMIT);
+    environment.software = tidelog_broker::software(version::commit());
     // A broker without a configured ID blocks here until the cluster assigns one.
     let started = interrupt.race(Broker::builder(config, environment).start()).await;
     let Some(started) = started else { return Ok(ExitCode::SUCCESS) };
