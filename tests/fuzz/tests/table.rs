@@ -9,8 +9,8 @@ use tidelog_fuzz::targets;
 
 /// Paths under `crates` that read no untrusted bytes: generated code, test support, and code that
 /// parses the user's own input.
-const ELSEWHERE: [&str; 5] =
-    ["proto/src/gen/", "commands/", "testing/", "log/src/sim/", "core/src/faults/"];
+const ELSEWHERE: [&str; 6] =
+    ["proto/src/gen/", "commands/", "workload/", "testing/", "log/src/sim/", "core/src/faults/"];
 
 /// Exceptions to [`ELSEWHERE`] that do decode files.
 const HERE: [&str; 2] = ["commands/src/commands/backup", "commands/src/terminal/record/json.rs"];

@@ -87,6 +87,7 @@ const SIMULATED: &[&str] = &[
     "tests/sim",
     ":!crates/cli",
     ":!crates/commands",
+    ":!crates/workload",
     ":!*/tests/*",
     ":!*.md",
     // These files only produce the report.

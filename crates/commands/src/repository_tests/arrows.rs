@@ -25,7 +25,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("broker", &["amqp", "auth", "core", "kafka", "proto", "types"]),
     ("client", &["proto", "tls", "types"]),
     ("testing", &["auth", "broker", "tls", "types"]),
-    ("commands", &["auth", "broker", "client", "log", "schema", "tls", "types"]),
+    ("workload", &["client", "types"]),
+    ("commands", &["auth", "broker", "client", "log", "schema", "tls", "types", "workload"]),
     ("cli", &["commands"]),
     // The checker verifies the other crates, so it must not share code with them.
     ("checker", &[]),

@@ -9,10 +9,10 @@ use std::time::Duration;
 use tidelog_client::admin::NewTopic;
 use tidelog_client::{Client, ErrorCode, TopicName};
 
-use super::load::{Load, LoadSetup, in_flight_max};
+use super::load::{Load, in_flight_max};
 use super::report::{Report, Shape};
 use super::verifier::run_verifier;
-use super::{Args, Error, PARTITIONS, audit_failed, failed, kept, print};
+use super::{Args, Error, LoadSetup, PARTITIONS, audit_failed, failed, kept, print};
 use crate::connection::{Access, connect};
 use crate::lab::local::WorkDir;
 use crate::terminal::progress::Step;

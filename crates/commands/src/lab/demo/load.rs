@@ -1,22 +1,14 @@
 //! Producers that send order events and record every ack. Used by the demo and end-to-end tests.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use tidelog_client::{
-    Client, ClientBuilder, PartitionId, ProduceError, Producer, Record, RecordMetadata, Tls,
-};
+use tidelog_client::{Client, ClientBuilder, Tls};
+use tidelog_workload::{LoadSetup, LoadStats, Source, SourceError};
 use tokio::task::JoinSet;
 
-use super::order::Orders;
-use super::stats::LoadStats;
 use super::{Args, Error};
-use crate::lab::audit::file::AckWriter;
-use crate::lab::audit::{Ack, RecordId};
 use crate::terminal::progress::Step;
 
 /// The maximum number of unacked records per producer. With the default of four producers, each
@@ -26,44 +18,12 @@ const IN_FLIGHT_MAX: u64 = 8_192;
 /// The interval between progress updates.
 pub(super) const REDRAW_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The settings of the producers that send the demo's orders.
-#[derive(Clone, Debug)]
-pub struct LoadSetup {
-    /// The bootstrap addresses.
-    pub bootstrap: Vec<String>,
-    /// The topic, which must already exist.
-    pub topic: String,
-    /// The number of partitions in the topic.
-    pub partitions: u32,
-    /// The number of producers, each with its own client and connections.
-    pub producers: u32,
-    /// The total number of records, or `None` to run until [`Load::finish`].
-    pub records: Option<u64>,
-    /// The maximum number of unacked records per producer.
-    pub in_flight_max: usize,
-    /// The delay after each send. Zero means no rate limit.
-    pub pause: Duration,
-    /// The seed used to generate the orders.
-    pub seed: u64,
-    /// The directory for the ack files.
-    pub dir: PathBuf,
-}
-
-impl LoadSetup {
-    /// Returns the number of records that one producer sends.
-    fn records_of(&self, producer: u32) -> u64 {
-        let Some(records) = self.records else { return u64::MAX };
-        let producers = u64::from(self.producers);
-        records / producers + u64::from(u64::from(producer) < records % producers)
-    }
-}
-
 /// A set of running producers.
 #[derive(Debug)]
 pub struct Load {
     stats: Arc<LoadStats>,
     stop: Arc<AtomicBool>,
-    tasks: JoinSet<Result<(), Error>>,
+    tasks: JoinSet<Result<(), SourceError>>,
 }
 
 impl Load {
@@ -100,16 +60,9 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
         for (number, producer) in connected {
-            let acks = AckWriter::create(&setup.dir, number, setup.seed).map_err(Error::acks)?;
-            let source = Source {
-                number,
-                producer,
-                acks,
-                setup: setup.clone(),
-                stats: Arc::clone(&stats),
-                stop: Arc::clone(&stop),
-            };
-            tasks.spawn(source.run());
+            let source =
+                Source::new(number, producer, setup.clone(), Arc::clone(&stats), Arc::clone(&stop));
+            tasks.spawn(source.map_err(Error::acks)?.run());
         }
         Ok(Self { stats, stop, tasks })
     }
@@ -148,7 +101,13 @@ impl Load {
     /// Fails if a producer hit a fatal error or could not write its ack file.
     pub async fn join(&mut self) -> Result<(), Error> {
         while let Some(ended) = self.tasks.join_next().await {
-            ended.expect("a producer task neither panics nor is aborted")?;
+            ended.expect("a producer task neither panics nor is aborted").map_err(
+                |err| match err {
+                    SourceError::Produce(err) => Error::Produce(err),
+                    SourceError::Acks(err) => Error::acks(err),
+                    other => Error::acks(std::io::Error::other(other)),
+                },
+            )?;
         }
         Ok(())
     }
@@ -202,110 +161,4 @@ pub async fn connect_with_tls(
         builder = builder.tls(tls);
     }
     Ok(builder.connect().await?)
-}
-
-/// One producer and its ack file.
-struct Source {
-    number: u32,
-    producer: Producer,
-    acks: AckWriter,
-    setup: LoadSetup,
-    stats: Arc<LoadStats>,
-    stop: Arc<AtomicBool>,
-}
-
-/// What a producer remembers about a sent record until its ack arrives.
-struct Sent {
-    id: RecordId,
-    user: u32,
-    hash: u64,
-    bytes: u64,
-    invoked_us: u64,
-    /// The partition in whose statistics this record is counted as in flight. `None` if the
-    /// record's partition was unknown when it was sent. A key's partition is only learned from the
-    /// first ack for that key.
-    counted: Option<PartitionId>,
-}
-
-impl Source {
-    async fn run(mut self) -> Result<(), Error> {
-        let produced = self.produce().await;
-        self.stats.end_producer();
-        let sent = produced?;
-        self.acks.finish(sent).map_err(Error::acks)
-    }
-
-    /// Sends records and handles acks in one task. Acks are handled in completion order, so a slow
-    /// partition does not delay the others.
-    async fn produce(&mut self) -> Result<u64, Error> {
-        let mut in_flight = FuturesUnordered::new();
-        let (mut sequence, records) = (0, self.setup.records_of(self.number));
-        loop {
-            while let Some(Some(ended)) = in_flight.next().now_or_never() {
-                self.collect(ended)?;
-            }
-            if sequence == records || self.stop.load(Ordering::Relaxed) {
-                break;
-            }
-            if in_flight.len() >= self.setup.in_flight_max {
-                let ended = in_flight.next().await.expect("something is in flight");
-                self.collect(ended)?;
-                continue;
-            }
-            let (record, sent) = self.next(RecordId { producer: self.number, sequence });
-            sequence += 1;
-            self.stats.send(sent.counted);
-            match self.producer.enqueue(record).await {
-                Ok(delivery) => in_flight.push(async move { (sent, delivery.await) }),
-                // The producer rejected the record. It counts as sent but is never acked.
-                Err(err) if !err.is_fatal() => self.stats.fail(sent.counted, &err),
-                Err(err) => return Err(err.into()),
-            }
-            if !self.setup.pause.is_zero() {
-                tokio::time::sleep(self.setup.pause).await;
-            }
-        }
-        while let Some(ended) = in_flight.next().await {
-            self.collect(ended)?;
-        }
-        Ok(sequence)
-    }
-
-    fn next(&self, id: RecordId) -> (Record, Sent) {
-        let order = Orders::new(self.setup.seed).order(id);
-        let sent = Sent {
-            id,
-            user: order.user,
-            hash: order.fingerprint(),
-            bytes: (order.key.len() + order.value.len()) as u64,
-            invoked_us: self.stats.now_us(),
-            counted: self.stats.user_partition(order.user),
-        };
-        (Record::to(self.setup.topic.as_str()).key(order.key).value(order.value), sent)
-    }
-
-    fn collect(
-        &mut self,
-        (sent, ended): (Sent, Result<RecordMetadata, ProduceError>),
-    ) -> Result<(), Error> {
-        let md = match ended {
-            Ok(md) => md,
-            Err(err) => {
-                self.stats.fail(sent.counted, &err);
-                return Ok(());
-            }
-        };
-        let ack = Ack {
-            id: sent.id,
-            partition: md.partition,
-            offset: md.offset,
-            hash: sent.hash,
-            invoked_us: sent.invoked_us,
-            completed_us: self.stats.now_us(),
-        };
-        self.stats.ack(sent.user, md.partition, sent.counted, sent.bytes);
-        // Don't fsync the file of acks. The demo only kills brokers, so the file does not have to
-        // survive a machine crash.
-        self.acks.append(&ack).map_err(Error::acks)
-    }
 }

@@ -8,11 +8,9 @@
 mod error;
 mod existing;
 mod load;
-pub mod order;
 mod read_back;
 mod report;
 mod scenario;
-mod stats;
 mod syncs;
 mod verifier;
 
@@ -22,12 +20,12 @@ use std::process::ExitCode;
 use futures_util::FutureExt;
 
 pub use error::Error;
-pub use load::{Load, LoadSetup, connect, connect_with_tls};
+pub use load::{Load, connect, connect_with_tls};
 pub use read_back::{ledger_of, read_all, reduce};
 pub use report::{BrokerReport, Kill, Report, Shape};
 pub use scenario::leader_now;
-pub use stats::LoadStats;
 use tidelog_types::TopicName;
+pub use tidelog_workload::{LoadSetup, LoadStats, order};
 
 use crate::connection::Access;
 use crate::lab::local::WorkDir;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::stats::LoadStats;
+use super::LoadStats;
 use crate::lab::audit::Verdict;
 use crate::terminal::thousands;
 

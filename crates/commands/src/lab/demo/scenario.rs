@@ -8,11 +8,11 @@ use tidelog_client::admin::NewTopic;
 use tidelog_client::{Client, TopicName};
 use tokio::time::{Instant, sleep};
 
-use super::load::{Load, LoadSetup, REDRAW_INTERVAL, connect, in_flight_max};
+use super::load::{Load, REDRAW_INTERVAL, connect, in_flight_max};
 use super::report::{Kill, Report, Shape};
 use super::syncs::SyncWatch;
 use super::verifier::run_verifier;
-use super::{Args, BROKERS, Error, PARTITIONS, TOPIC};
+use super::{Args, BROKERS, Error, LoadSetup, PARTITIONS, TOPIC};
 use crate::connection::Access;
 use crate::lab::local::{LocalCluster, Setup};
 use crate::terminal::progress::Step;

@@ -10,7 +10,7 @@
 
 use serde::Deserialize;
 
-use crate::lab::audit::{RecordId, fingerprint, mix};
+use crate::audit::{RecordId, fingerprint, mix};
 
 /// The number of distinct users.
 pub const USERS: u32 = 1_000;

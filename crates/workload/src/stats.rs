@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tidelog_types::PartitionId;
 use tokio::sync::Notify;
 
-use super::order::USERS;
+use crate::order::USERS;
 
 const UNKNOWN: u32 = u32::MAX;
 /// The maximum number of send errors whose messages are kept.
@@ -144,23 +144,25 @@ impl LoadStats {
         }
     }
 
-    pub(super) fn ended_producers(&self) -> u64 {
+    /// The number of producers that have finished.
+    #[must_use]
+    pub fn ended_producers(&self) -> u64 {
         self.ended_producers.load(Ordering::Relaxed)
     }
 
-    pub(super) fn end_producer(&self) {
+    pub(crate) fn end_producer(&self) {
         self.ended_producers.fetch_add(1, Ordering::Relaxed);
         self.changed.notify_waiters();
     }
 
     /// Returns the partition that a user id (the record key) maps to. It is known once a record
     /// with that key has been acked.
-    pub(super) fn user_partition(&self, user: u32) -> Option<PartitionId> {
+    pub(crate) fn user_partition(&self, user: u32) -> Option<PartitionId> {
         let user_partition = self.user_partitions[user as usize].load(Ordering::Relaxed);
         (user_partition != UNKNOWN).then_some(PartitionId(user_partition))
     }
 
-    pub(super) fn send(&self, counted: Option<PartitionId>) {
+    pub(crate) fn send(&self, counted: Option<PartitionId>) {
         self.sent.fetch_add(1, Ordering::Relaxed);
         if let Some(partition) = counted {
             self.partitions[partition.0 as usize].in_flight.fetch_add(1, Ordering::Relaxed);
@@ -168,7 +170,7 @@ impl LoadStats {
         self.changed.notify_waiters();
     }
 
-    pub(super) fn ack(
+    pub(crate) fn ack(
         &self,
         user: u32,
         partition: PartitionId,
@@ -183,7 +185,7 @@ impl LoadStats {
         self.changed.notify_waiters();
     }
 
-    pub(super) fn fail(&self, counted: Option<PartitionId>, err: &dyn std::fmt::Display) {
+    pub(crate) fn fail(&self, counted: Option<PartitionId>, err: &dyn std::fmt::Display) {
         self.end_in_flight(counted);
         self.failed.fetch_add(1, Ordering::Relaxed);
         let mut failures = self.failures.lock().expect("no holder of this lock panics");
