@@ -5,7 +5,7 @@
 //! ```text
 //! examples/shop/install DIR
 //! TIDELOG_PYTHON=DIR/python/bin/python TIDELOG_NODE_MODULES=DIR/node/node_modules \
-//!     cargo test -p tidelog --test e2e -- --ignored languages::
+//!     cargo test --workspace --test e2e -- --ignored languages::
 //! ```
 
 use std::future::ready;

@@ -9,7 +9,7 @@
 //! - `TIDELOG_E2E_ROUNDS=200 cargo test -p tidelog --release --test e2e kills` runs 200 rounds of
 //!   each kind of kill instead of 10.
 //! - `.ci/full failpoints` crashes brokers at every failpoint; see `docs/testing.md`.
-//! - `cargo test -p tidelog --test e2e -- --ignored cuts::` runs tests that are ignored by default
+//! - `cargo test --workspace --test e2e -- --ignored cuts::` runs tests that are ignored by default
 //!   because they need root or another toolchain. Each test states what it needs.
 //! - `TIDELOG_E2E_BROKER=PATH` uses another broker binary, to confirm that a test fails on old
 //!   code.

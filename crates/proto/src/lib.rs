@@ -26,7 +26,7 @@
 //! is out of date. After changing a `.proto` file, run:
 //!
 //! ```text
-//! UPDATE=1 cargo test -p tidelog-proto
+//! UPDATE=1 cargo test --workspace --test proto
 //! ```
 
 mod error;

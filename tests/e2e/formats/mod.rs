@@ -5,8 +5,8 @@
 //! data has transactions, from folder 9 on, queues, from folder 12 on, priorities, from folder 13
 //! on, mirrors, and from folder 14 on, tiered topics with their `bucket`.
 //!
-//! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test -p
-//! tidelog --test e2e formats` adds a new directory. Never modify an existing one.
+//! When a format changes, `what_is_written_now_is_among_them` fails, and `UPDATE=1 cargo test
+//! --workspace --test e2e formats` adds a new directory. Never modify an existing one.
 
 mod backup;
 mod events;

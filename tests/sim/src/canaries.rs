@@ -25,50 +25,58 @@ struct Test {
 /// Returns the test for a bug that the simulation misses, either because its timing window is too
 /// narrow or because well-behaved clients never trigger it.
 fn elsewhere(canary: Canary) -> Option<Test> {
-    let test = |name| Some(Test { target: "--test=it", name });
+    let test = |target, name| Some(Test { target, name });
     match canary {
         // openraft must reject one write and accept the next before the rejection is reported.
-        Canary::OrdinalNotChecked => test("records_out_of_turn_are_void_and_take_no_offset"),
+        Canary::OrdinalNotChecked => {
+            test("--test=log", "records_out_of_turn_are_void_and_take_no_offset")
+        }
         // A follower must acknowledge an unsynced entry and then campaign against its leader, while
         // the third replica lacks the entry and two messages arrive in a specific order.
         Canary::VoteOvertakesAppend => {
-            let name = "vote_is_not_even_begun_before_all_that_was_appended_is_on_disk";
-            Some(Test { target: "--lib", name })
+            test("--lib", "vote_is_not_even_begun_before_all_that_was_appended_is_on_disk")
         }
         // A replica must acknowledge an entry, lose it in a power failure, and then vote for a
         // replica that lacks the entry while the third is down.
         Canary::PowerLossForgotten => {
-            test("who_has_lost_power_elects_nobody_who_lacks_what_it_acked")
+            test("--test=raft", "who_has_lost_power_elects_nobody_who_lacks_what_it_acked")
         }
         // The leader's last write must be corrupted, and its first vote request after the restart
         // must reach a replica that lacks that write.
         Canary::LeaderRestored => {
-            test("a_former_leader_with_a_torn_tail_waits_instead_of_campaigning")
+            test("--test=raft", "a_former_leader_with_a_torn_tail_waits_instead_of_campaigning")
         }
         // One replica must miss the removal of another, which returns with an empty log, and the
         // two must then be isolated together.
         Canary::ForgottenLogVotes => {
-            test("who_comes_back_empty_elects_nobody_who_missed_that_it_left")
+            test("--test=raft", "who_comes_back_empty_elects_nobody_who_missed_that_it_left")
         }
         // A well-behaved member stops committing once it has lost its partitions.
-        Canary::MemberEpochIgnored => test("random_commands_preserve_the_group_invariants"),
-        // The marker must overtake a batch between the coordinator's response and the sequencer.
-        Canary::LateWriteAccepted => test("a_batch_that_its_marker_overtook_opens_no_transaction"),
-        // A deposed coordinator's marker must arrive during the producer's next transaction.
-        Canary::MarkerRepeated => test("a_repeated_marker_does_not_end_the_next_transaction"),
-        // Any later request of the producer also finishes the transaction.
-        Canary::DecisionNotResumed => {
-            test("a_new_coordinator_finishes_the_commit_of_a_producer_that_is_gone")
+        Canary::MemberEpochIgnored => {
+            test("--test=state", "random_commands_preserve_the_group_invariants")
         }
+        // The marker must overtake a batch between the coordinator's response and the sequencer.
+        Canary::LateWriteAccepted => {
+            test("--test=state", "a_batch_that_its_marker_overtook_opens_no_transaction")
+        }
+        // A deposed coordinator's marker must arrive during the producer's next transaction.
+        Canary::MarkerRepeated => {
+            test("--test=state", "a_repeated_marker_does_not_end_the_next_transaction")
+        }
+        // Any later request of the producer also finishes the transaction.
+        Canary::DecisionNotResumed => test(
+            "--test=testing",
+            "a_new_coordinator_finishes_the_commit_of_a_producer_that_is_gone",
+        ),
         // The simulated readers of a compacted topic cannot tell which records should remain.
         Canary::AbortedKeysCompact => {
-            test("compaction_keeps_the_last_committed_record_of_each_key")
+            test("--test=testing", "compaction_keeps_the_last_committed_record_of_each_key")
         }
         // The simulated brokers enforce no ACLs.
-        Canary::DestinationNotAuthorized => {
-            let name = "a_denial_stops_the_dead_letters_of_the_user_who_chose_their_queue";
-            Some(Test { target: "--test=simulator", name })
-        }
+        Canary::DestinationNotAuthorized => test(
+            "--test=simulator",
+            "a_denial_stops_the_dead_letters_of_the_user_who_chose_their_queue",
+        ),
         _ => None,
     }
 }

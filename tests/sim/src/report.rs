@@ -59,7 +59,7 @@ const BUSY: [Tests; 2] = [
     Tests {
         what: "crash states and flipped bits of a log",
         arguments: &[
-            "--test=it",
+            "--test=log",
             "--",
             "--nocapture",
             "crash_states::",
@@ -72,7 +72,7 @@ const BUSY: [Tests; 2] = [
     },
     Tests {
         what: "fuzzing",
-        arguments: &["--test=it", "--", "--nocapture", "no_input_panics"],
+        arguments: &["--test=fuzz", "--", "--nocapture", "no_input_panics"],
         variable: "TIDELOG_FUZZ_EXECUTIONS",
         full: 1_000_000,
         min: 100_000,

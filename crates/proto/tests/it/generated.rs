@@ -50,7 +50,7 @@ fn generated_code_is_committed() {
             continue;
         }
         let same = fs::read(committed.join(name)).is_ok_and(|committed| committed == generated);
-        assert!(same, "src/gen/{name} is stale: run UPDATE=1 cargo test -p tidelog-proto");
+        assert!(same, "src/gen/{name} is stale: run UPDATE=1 cargo test --workspace --test proto");
     }
 }
 

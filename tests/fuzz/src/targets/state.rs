@@ -14,7 +14,8 @@ use crate::engine::Target;
 pub(super) const ALLOCATES: (usize, usize) = (16 * 1024, 512);
 
 /// The directory with the pinned encodings of the state machines.
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/state/tests/golden/bytes");
+const GOLDEN: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/integration/state/golden/bytes");
 
 macro_rules! target {
     ($name:literal, $samples:expr, $decode:expr, $encode:expr) => {

@@ -1,6 +1,5 @@
 //! Tests of the state machines through their public API: golden scripts, golden bytes and
 //! randomized model checks.
-#![expect(clippy::disallowed_methods, reason = "tests read and write their golden files")]
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "these are tests")]
 
 mod archives;

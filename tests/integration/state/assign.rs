@@ -166,10 +166,9 @@ fn loads_even_out_over_members_in_between() {
     assert_eq!([0, 1, 2].map(|n| load(&assignment, &member(n))), [4, 3, 2]);
 }
 
-/// `cargo test --release -p tidelog-state -- --ignored --nocapture assign_speed`
+/// `cargo test --release --workspace --test state -- --ignored --nocapture assign_speed`
 #[test]
 #[ignore = "measures"]
-#[expect(clippy::disallowed_types, reason = "it measures")]
 fn assign_speed() {
     for (count, partitions, topics, classes) in [
         (64, 256, 1, 1),

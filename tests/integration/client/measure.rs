@@ -1,6 +1,6 @@
 //! Measures the client's own throughput, against fake brokers that only validate and store batches.
 //! It asserts no speed. Run it with:
-//! `cargo test -p tidelog-client --release -- --ignored --nocapture measure`.
+//! `cargo test --workspace --test client --release -- --ignored --nocapture measure`.
 
 use std::time::{Duration, Instant};
 
