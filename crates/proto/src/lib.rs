@@ -35,6 +35,8 @@ mod position;
 mod security;
 mod status;
 mod transaction;
+#[doc(hidden)]
+pub mod unary;
 
 /// The generated code for the package `tidelog.v1`.
 #[allow(

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use prost::Message;
+use tidelog_proto::unary::{AnyCodec, AnyMessage};
 use tidelog_proto::v1::{self, Error};
 use tidelog_types::{BrokerId, ErrorCode};
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -155,7 +155,7 @@ impl Peers {
         let request = Request::from_parts(
             self.headers.clone(),
             Default::default(),
-            request.encode_to_vec().into(),
+            AnyMessage::encoded(request.encode_to_vec()),
         );
         let response = exchange(channel, R::PATH, request, timeout).await?;
         R::Response::decode(response).map_err(|err| ForwardError::Lost(err.to_string()))
@@ -167,7 +167,7 @@ impl Peers {
 async fn exchange(
     channel: Channel,
     path: &'static str,
-    request: Request<Bytes>,
+    request: Request<AnyMessage>,
     timeout: Duration,
 ) -> Result<Bytes, ForwardError> {
     let mut grpc = tonic::client::Grpc::new(channel)
@@ -175,7 +175,7 @@ async fn exchange(
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let call = async {
         grpc.ready().await.map_err(|err| Status::unavailable(err.to_string()))?;
-        grpc.unary(request, PathAndQuery::from_static(path), Encoded).await
+        grpc.unary(request, PathAndQuery::from_static(path), AnyCodec::default()).await
     };
     let timed_out = |_| ForwardError::Lost("timed out waiting for the response".to_owned());
     let response = tokio::time::timeout(timeout, call).await.map_err(timed_out)?;
@@ -187,42 +187,4 @@ async fn exchange(
         }
         None => ForwardError::Lost(status.message().to_owned()),
     })
-}
-
-/// A codec for messages that are already encoded.
-#[derive(Clone, Copy)]
-struct Encoded;
-
-impl Codec for Encoded {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_slice(&message);
-        Ok(())
-    }
-}
-
-impl Decoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
-    }
 }

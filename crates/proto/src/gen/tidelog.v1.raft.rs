@@ -1210,14 +1210,14 @@ pub mod raft_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.RaftService/Introduce",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.RaftService", "Introduce"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Exchange multiplexes the messages of many Raft groups over one stream. The caller opens one
         /// stream for appends and another for control messages, so that a vote never queues behind
@@ -1312,14 +1312,14 @@ pub mod raft_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.RaftService/Survey",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.RaftService", "Survey"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -1491,7 +1491,7 @@ pub mod raft_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = IntroduceSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1501,7 +1501,7 @@ pub mod raft_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1678,7 +1678,7 @@ pub mod raft_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SurveySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1688,7 +1688,7 @@ pub mod raft_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -1831,14 +1831,14 @@ pub mod controller_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.ControllerService/Command",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.ControllerService", "Command"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -1969,7 +1969,7 @@ pub mod controller_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CommandSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1979,7 +1979,7 @@ pub mod controller_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2121,7 +2121,7 @@ pub mod propagation_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.PropagationService/AwaitMetadata",
             );
@@ -2130,7 +2130,7 @@ pub mod propagation_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.PropagationService", "AwaitMetadata"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -2264,7 +2264,7 @@ pub mod propagation_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AwaitMetadataSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2274,7 +2274,7 @@ pub mod propagation_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2415,14 +2415,14 @@ pub mod transaction_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionPeerService/Enlist",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.TransactionPeerService", "Enlist"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// WriteMarkers ends a transaction in participants that the receiver leads.
         pub async fn write_markers(
@@ -2440,7 +2440,7 @@ pub mod transaction_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionPeerService/WriteMarkers",
             );
@@ -2449,7 +2449,7 @@ pub mod transaction_peer_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.TransactionPeerService", "WriteMarkers"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -2588,7 +2588,7 @@ pub mod transaction_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EnlistSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2598,7 +2598,7 @@ pub mod transaction_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2637,7 +2637,7 @@ pub mod transaction_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WriteMarkersSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2647,7 +2647,7 @@ pub mod transaction_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2789,14 +2789,14 @@ pub mod queue_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueuePeerService/Dispatch",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueuePeerService", "Dispatch"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -2929,7 +2929,7 @@ pub mod queue_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DispatchSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2939,7 +2939,7 @@ pub mod queue_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3081,7 +3081,7 @@ pub mod health_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.HealthPeerService/ReportAvailability",
             );
@@ -3090,7 +3090,7 @@ pub mod health_peer_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.HealthPeerService", "ReportAvailability"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -3227,7 +3227,7 @@ pub mod health_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportAvailabilitySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3237,7 +3237,7 @@ pub mod health_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3379,7 +3379,7 @@ pub mod activity_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.ActivityPeerService/ReportActivity",
             );
@@ -3388,7 +3388,7 @@ pub mod activity_peer_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.ActivityPeerService", "ReportActivity"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -3522,7 +3522,7 @@ pub mod activity_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportActivitySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3532,7 +3532,7 @@ pub mod activity_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3677,7 +3677,7 @@ pub mod replacement_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.ReplacementPeerService/RequestReplacement",
             );
@@ -3689,7 +3689,7 @@ pub mod replacement_peer_service_client {
                         "RequestReplacement",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ApproveReplacement carries out a ReplaceBroker call that another broker has authorized.
         pub async fn approve_replacement(
@@ -3707,7 +3707,7 @@ pub mod replacement_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.ReplacementPeerService/ApproveReplacement",
             );
@@ -3719,7 +3719,7 @@ pub mod replacement_peer_service_client {
                         "ApproveReplacement",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -3866,7 +3866,7 @@ pub mod replacement_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RequestReplacementSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3876,7 +3876,7 @@ pub mod replacement_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3915,7 +3915,7 @@ pub mod replacement_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ApproveReplacementSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3925,7 +3925,7 @@ pub mod replacement_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4067,14 +4067,14 @@ pub mod mirror_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorPeerService/ReportMirror",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorPeerService", "ReportMirror"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CopyOffsets stores a source's offsets at the leader of a group's coordinator.
         pub async fn copy_offsets(
@@ -4092,14 +4092,14 @@ pub mod mirror_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorPeerService/CopyOffsets",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorPeerService", "CopyOffsets"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -4241,7 +4241,7 @@ pub mod mirror_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportMirrorSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4251,7 +4251,7 @@ pub mod mirror_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4287,7 +4287,7 @@ pub mod mirror_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CopyOffsetsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4297,7 +4297,7 @@ pub mod mirror_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4439,14 +4439,14 @@ pub mod remote_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.RemotePeerService/ReportRemote",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.RemotePeerService", "ReportRemote"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// RestoreOffsets stores a backup's offsets in a coordinator that the receiving broker leads.
         pub async fn restore_offsets(
@@ -4464,7 +4464,7 @@ pub mod remote_peer_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.RemotePeerService/RestoreOffsets",
             );
@@ -4473,7 +4473,7 @@ pub mod remote_peer_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.RemotePeerService", "RestoreOffsets"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -4615,7 +4615,7 @@ pub mod remote_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportRemoteSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4625,7 +4625,7 @@ pub mod remote_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4661,7 +4661,7 @@ pub mod remote_peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestoreOffsetsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4671,7 +4671,7 @@ pub mod remote_peer_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -1500,14 +1500,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/CreateTopics",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "CreateTopics"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CreatePartitions adds partitions to topics. Afterwards, a key may map to a different partition
         /// than before. The partition count can never be reduced.
@@ -1526,14 +1526,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/CreatePartitions",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "CreatePartitions"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DeleteTopics deletes topics and all their records. The names can be reused immediately, and the
         /// brokers delete the data in the background.
@@ -1552,14 +1552,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/DeleteTopics",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "DeleteTopics"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// AlterConfigs changes topic configs. Configs that the request doesn't name keep their values.
         pub async fn alter_configs(
@@ -1577,14 +1577,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/AlterConfigs",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "AlterConfigs"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// TransferLeader transfers the leadership of partitions. Send it to each partition's leader:
         /// other brokers return NOT_LEADER_OR_FOLLOWER with a leader hint.
@@ -1603,14 +1603,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/TransferLeader",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "TransferLeader"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ClusterHealth reports the health of the cluster from this broker's point of view.
         pub async fn cluster_health(
@@ -1628,14 +1628,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/ClusterHealth",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "ClusterHealth"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribePartitionRaft returns the Raft state of partitions. The leader reports the progress of
         /// every replica, while a follower reports only its own state.
@@ -1654,7 +1654,7 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/DescribePartitionRaft",
             );
@@ -1663,7 +1663,7 @@ pub mod admin_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.AdminService", "DescribePartitionRaft"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ScrubPartition verifies all data in this broker's replica of a partition, and repairs any
         /// corruption. It returns only after it has read the whole replica, which can take a long time.
@@ -1682,14 +1682,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/ScrubPartition",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "ScrubPartition"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// UnsafeRecover makes this broker the only voter of Raft groups that have permanently lost their
         /// quorum. Records that only the lost brokers held are lost, even if they were acknowledged. The
@@ -1709,14 +1709,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/UnsafeRecover",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "UnsafeRecover"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// TrimPartitions deletes the oldest records of partitions by advancing the log start offset, like
         /// Kafka's DeleteRecords. Send it to each partition's leader: other brokers return
@@ -1736,14 +1736,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/TrimPartitions",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "TrimPartitions"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// MovePartitions reassigns partitions to brokers. Either all items are accepted or none is. The
         /// partition leaders move the replicas in the background, and remove an old replica only after the
@@ -1764,14 +1764,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/MovePartitions",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "MovePartitions"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// RebalancePartitions spreads replicas over the live brokers that are not draining. It evens out
         /// the replica counts (as far as racks allow), then the bytes, then the preferred leaders. It
@@ -1791,7 +1791,7 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/RebalancePartitions",
             );
@@ -1800,7 +1800,7 @@ pub mod admin_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.AdminService", "RebalancePartitions"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DrainBroker moves all replicas off a broker, leaders first, and stops new replicas from being
         /// placed on it. The drain continues until it is cancelled. DescribeCluster shows the progress.
@@ -1819,14 +1819,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/DrainBroker",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "DrainBroker"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// RemoveBroker permanently removes a drained broker from the cluster. A broker that reuses the id
         /// later counts as a new broker and must start with an empty data directory.
@@ -1845,14 +1845,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/RemoveBroker",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "RemoveBroker"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// FinalizeUpgrade raises the cluster's feature level. This cannot be undone: afterwards no broker
         /// can be downgraded to a version that doesn't support the level. Fails with FEATURE_UPDATE_FAILED
@@ -1872,14 +1872,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/FinalizeUpgrade",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "FinalizeUpgrade"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribeReplicas lists the replicas on this broker, with their sizes.
         pub async fn describe_replicas(
@@ -1897,14 +1897,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/DescribeReplicas",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "DescribeReplicas"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CanStop checks whether a broker can be stopped safely, meaning that every partition keeps a
         /// quorum of in-sync replicas without it. It waits up to 2 s for replicas that are nearly in sync.
@@ -1923,14 +1923,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/CanStop",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "CanStop"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribeConfiguration returns this broker's effective configuration.
         pub async fn describe_configuration(
@@ -1948,7 +1948,7 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/DescribeConfiguration",
             );
@@ -1957,7 +1957,7 @@ pub mod admin_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.AdminService", "DescribeConfiguration"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// SetLogLevel changes this broker's log filter until the broker restarts.
         pub async fn set_log_level(
@@ -1975,14 +1975,14 @@ pub mod admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.AdminService/SetLogLevel",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.AdminService", "SetLogLevel"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -2278,7 +2278,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateTopicsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2288,7 +2288,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2324,7 +2324,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreatePartitionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2334,7 +2334,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2369,7 +2369,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteTopicsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2379,7 +2379,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2414,7 +2414,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AlterConfigsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2424,7 +2424,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2459,7 +2459,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TransferLeaderSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2469,7 +2469,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2504,7 +2504,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ClusterHealthSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2514,7 +2514,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2553,7 +2553,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribePartitionRaftSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2563,7 +2563,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2598,7 +2598,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ScrubPartitionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2608,7 +2608,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2643,7 +2643,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UnsafeRecoverSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2653,7 +2653,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2688,7 +2688,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TrimPartitionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2698,7 +2698,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2733,7 +2733,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = MovePartitionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2743,7 +2743,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2779,7 +2779,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RebalancePartitionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2789,7 +2789,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2824,7 +2824,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DrainBrokerSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2834,7 +2834,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2869,7 +2869,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveBrokerSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2879,7 +2879,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2914,7 +2914,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FinalizeUpgradeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2924,7 +2924,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -2960,7 +2960,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeReplicasSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2970,7 +2970,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3005,7 +3005,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CanStopSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3015,7 +3015,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3051,7 +3051,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeConfigurationSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3061,7 +3061,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3096,7 +3096,7 @@ pub mod admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetLogLevelSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3106,7 +3106,7 @@ pub mod admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3253,7 +3253,7 @@ pub mod broker_admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.BrokerAdminService/ReplaceBroker",
             );
@@ -3262,7 +3262,7 @@ pub mod broker_admin_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.BrokerAdminService", "ReplaceBroker"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -3401,7 +3401,7 @@ pub mod broker_admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReplaceBrokerSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3411,7 +3411,7 @@ pub mod broker_admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3558,7 +3558,7 @@ pub mod topic_admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TopicAdminService/SetReplicationFactor",
             );
@@ -3570,7 +3570,7 @@ pub mod topic_admin_service_client {
                         "SetReplicationFactor",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribeTopicDefaults returns the value of every topic config for topics that don't set it. The
         /// response can lag a moment behind a change made through another broker.
@@ -3589,7 +3589,7 @@ pub mod topic_admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TopicAdminService/DescribeTopicDefaults",
             );
@@ -3601,7 +3601,7 @@ pub mod topic_admin_service_client {
                         "DescribeTopicDefaults",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// AlterTopicDefaults changes those values atomically, for existing and future topics. Errors:
         /// INVALID_CONFIG; UNSUPPORTED if a config needs a higher feature level.
@@ -3620,7 +3620,7 @@ pub mod topic_admin_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TopicAdminService/AlterTopicDefaults",
             );
@@ -3629,7 +3629,7 @@ pub mod topic_admin_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.TopicAdminService", "AlterTopicDefaults"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -3789,7 +3789,7 @@ pub mod topic_admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetReplicationFactorSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3799,7 +3799,7 @@ pub mod topic_admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3838,7 +3838,7 @@ pub mod topic_admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeTopicDefaultsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3848,7 +3848,7 @@ pub mod topic_admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3887,7 +3887,7 @@ pub mod topic_admin_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AlterTopicDefaultsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3897,7 +3897,7 @@ pub mod topic_admin_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4130,14 +4130,14 @@ pub mod cause_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.CauseService/TraceEvent",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.CauseService", "TraceEvent"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -4272,7 +4272,7 @@ pub mod cause_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TraceEventSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4282,7 +4282,7 @@ pub mod cause_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4511,7 +4511,7 @@ pub mod connection_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.ConnectionService/ListConnections",
             );
@@ -4520,7 +4520,7 @@ pub mod connection_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.ConnectionService", "ListConnections"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CloseConnection closes a socket, as a network failure would. The client may connect again. It fails
         /// with RESOURCE_NOT_FOUND if the connection has ended.
@@ -4539,7 +4539,7 @@ pub mod connection_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.ConnectionService/CloseConnection",
             );
@@ -4548,7 +4548,7 @@ pub mod connection_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.ConnectionService", "CloseConnection"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -4692,7 +4692,7 @@ pub mod connection_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListConnectionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4702,7 +4702,7 @@ pub mod connection_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4738,7 +4738,7 @@ pub mod connection_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CloseConnectionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -4748,7 +4748,7 @@ pub mod connection_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5480,14 +5480,14 @@ pub mod log_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.LogService/ListOffsets",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.LogService", "ListOffsets"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// InitProducer allocates a producer id and epoch for idempotent writes. Any broker accepts it,
         /// and a retry is always safe. Besides the common errors, it can fail with retriable ones while
@@ -5507,14 +5507,14 @@ pub mod log_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.LogService/InitProducer",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.LogService", "InitProducer"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ProduceRecords appends structured records. Any broker accepts them, encodes them and forwards
         /// them to the leaders. Check every result: the call succeeds even if records fail with the errors
@@ -5537,14 +5537,14 @@ pub mod log_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.LogService/ProduceRecords",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.LogService", "ProduceRecords"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// FetchRecords reads structured records from one partition. Any broker accepts it and forwards it
         /// to the leader.
@@ -5571,14 +5571,14 @@ pub mod log_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.LogService/FetchRecords",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.LogService", "FetchRecords"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -5937,7 +5937,7 @@ pub mod log_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListOffsetsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5947,7 +5947,7 @@ pub mod log_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -5982,7 +5982,7 @@ pub mod log_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InitProducerSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -5992,7 +5992,7 @@ pub mod log_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6027,7 +6027,7 @@ pub mod log_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ProduceRecordsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6037,7 +6037,7 @@ pub mod log_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6072,7 +6072,7 @@ pub mod log_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchRecordsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -6082,7 +6082,7 @@ pub mod log_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6857,14 +6857,14 @@ pub mod group_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.GroupService/Heartbeat",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "Heartbeat"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// LeaveGroup ends a membership and frees its partitions at once, so commit first. Leaving twice, or
         /// leaving an unknown group, is not an error.
@@ -6883,14 +6883,14 @@ pub mod group_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.GroupService/LeaveGroup",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "LeaveGroup"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CommitOffsets stores offsets. A commit never lowers an offset. Each item succeeds or fails on its
         /// own, so check every CommitOffsetsResult even when the call succeeds.
@@ -6909,14 +6909,14 @@ pub mod group_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.GroupService/CommitOffsets",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "CommitOffsets"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// FetchOffsets reads committed offsets, including every commit that completed before the call. An
         /// unknown group, topic or partition is not an error: it has no committed offset.
@@ -6935,14 +6935,14 @@ pub mod group_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.GroupService/FetchOffsets",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "FetchOffsets"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListGroups lists all groups of the cluster, by id. It never returns a partial list: it fails with
         /// COORDINATOR_NOT_AVAILABLE while any coordinator has no leader.
@@ -6961,14 +6961,14 @@ pub mod group_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.GroupService/ListGroups",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "ListGroups"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribeGroup returns a group's members and offsets.
         ///
@@ -6989,14 +6989,14 @@ pub mod group_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.GroupService/DescribeGroup",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "DescribeGroup"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// SeekGroup resets committed offsets, forward or back, even while the group has members. Each
         /// partition is granted to its current owner again under a new epoch. That fences commits in
@@ -7020,14 +7020,14 @@ pub mod group_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.GroupService/SeekGroup",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "SeekGroup"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DeleteGroup deletes a group and its offsets.
         ///
@@ -7048,14 +7048,14 @@ pub mod group_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.GroupService/DeleteGroup",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "DeleteGroup"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DeleteOffsets deletes committed offsets. Check every DeleteOffsetsResult.
         ///
@@ -7076,14 +7076,14 @@ pub mod group_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.GroupService/DeleteOffsets",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.GroupService", "DeleteOffsets"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Subscribe makes the broker a member of the group on the client's behalf. The broker sends records,
         /// the client acknowledges them, and the broker heartbeats and commits. Delivery is at least once.
@@ -7467,7 +7467,7 @@ pub mod group_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = HeartbeatSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7477,7 +7477,7 @@ pub mod group_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7512,7 +7512,7 @@ pub mod group_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LeaveGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7522,7 +7522,7 @@ pub mod group_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7557,7 +7557,7 @@ pub mod group_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CommitOffsetsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7567,7 +7567,7 @@ pub mod group_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7602,7 +7602,7 @@ pub mod group_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FetchOffsetsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7612,7 +7612,7 @@ pub mod group_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7647,7 +7647,7 @@ pub mod group_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListGroupsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7657,7 +7657,7 @@ pub mod group_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7692,7 +7692,7 @@ pub mod group_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7702,7 +7702,7 @@ pub mod group_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7737,7 +7737,7 @@ pub mod group_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SeekGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7747,7 +7747,7 @@ pub mod group_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7782,7 +7782,7 @@ pub mod group_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7792,7 +7792,7 @@ pub mod group_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -7827,7 +7827,7 @@ pub mod group_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteOffsetsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -7837,7 +7837,7 @@ pub mod group_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8365,14 +8365,14 @@ pub mod key_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.KeyService/Append",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.KeyService", "Append"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Get returns the latest record of a key.
         pub async fn get(
@@ -8387,13 +8387,13 @@ pub mod key_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.KeyService/Get",
             );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("tidelog.v1.KeyService", "Get"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// History returns one page of a key's records.
         pub async fn history(
@@ -8411,14 +8411,14 @@ pub mod key_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.KeyService/History",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.KeyService", "History"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Scan returns one page of the latest values of the keys with a prefix, sorted by key.
         pub async fn scan(
@@ -8436,14 +8436,14 @@ pub mod key_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.KeyService/Scan",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.KeyService", "Scan"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Watch streams the latest values of the keys with a prefix, a marker, and then every change.
         pub async fn watch(
@@ -8487,14 +8487,14 @@ pub mod key_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.KeyService/WaitForGroup",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.KeyService", "WaitForGroup"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -8672,7 +8672,7 @@ pub mod key_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AppendSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8682,7 +8682,7 @@ pub mod key_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8715,7 +8715,7 @@ pub mod key_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8725,7 +8725,7 @@ pub mod key_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8760,7 +8760,7 @@ pub mod key_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = HistorySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8770,7 +8770,7 @@ pub mod key_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8804,7 +8804,7 @@ pub mod key_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ScanSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8814,7 +8814,7 @@ pub mod key_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -8895,7 +8895,7 @@ pub mod key_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WaitForGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -8905,7 +8905,7 @@ pub mod key_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9267,7 +9267,7 @@ pub mod metadata_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MetadataService/DescribeCluster",
             );
@@ -9276,7 +9276,7 @@ pub mod metadata_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.MetadataService", "DescribeCluster"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribeTopics describes topics with their partitions and leaders.
         pub async fn describe_topics(
@@ -9294,14 +9294,14 @@ pub mod metadata_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MetadataService/DescribeTopics",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MetadataService", "DescribeTopics"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListTopics lists the topics, sorted by name.
         pub async fn list_topics(
@@ -9319,14 +9319,14 @@ pub mod metadata_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MetadataService/ListTopics",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MetadataService", "ListTopics"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -9477,7 +9477,7 @@ pub mod metadata_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeClusterSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9487,7 +9487,7 @@ pub mod metadata_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9523,7 +9523,7 @@ pub mod metadata_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeTopicsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9533,7 +9533,7 @@ pub mod metadata_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -9568,7 +9568,7 @@ pub mod metadata_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListTopicsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -9578,7 +9578,7 @@ pub mod metadata_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10315,14 +10315,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/CreateQueue",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "CreateQueue"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListQueues lists one page of the queues that the caller may describe.
         pub async fn list_queues(
@@ -10340,14 +10340,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/ListQueues",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "ListQueues"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribeQueue returns a queue's settings, and its counts in each partition.
         pub async fn describe_queue(
@@ -10365,14 +10365,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/DescribeQueue",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "DescribeQueue"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DeleteQueue deletes a queue. If the topic was created for the queue and has no other queue, it is
         /// deleted too, with all its records.
@@ -10391,14 +10391,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/DeleteQueue",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "DeleteQueue"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// PurgeQueue finishes all ready and delayed records. They stay in the topic.
         pub async fn purge_queue(
@@ -10416,14 +10416,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/PurgeQueue",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "PurgeQueue"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// SeekQueue makes exactly the records from a position on unfinished, and ends all leases.
         pub async fn seek_queue(
@@ -10441,14 +10441,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/SeekQueue",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "SeekQueue"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// RedriveQueue moves records from a queue's dead-letter queue back to it. Call it until it moves
         /// none.
@@ -10467,14 +10467,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/RedriveQueue",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "RedriveQueue"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Send writes records to a queue. A retry can write them twice, unless they have the header
         /// tidelog-id and the queue has a deduplication window.
@@ -10490,14 +10490,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/Send",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "Send"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Receive leases records. The caller must settle or renew each one before its lease ends.
         pub async fn receive(
@@ -10515,14 +10515,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/Receive",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "Receive"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Settle acks, retries, releases, rejects or renews leased records. A retry is safe.
         pub async fn settle(
@@ -10537,14 +10537,14 @@ pub mod queue_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueService/Settle",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueService", "Settle"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// Work streams records to a worker. The broker renews their leases while the stream is open, for up
         /// to 12 hours. When it ends, each record that is not settled counts as failed and is delivered again.
@@ -10788,7 +10788,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateQueueSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10798,7 +10798,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10833,7 +10833,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListQueuesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10843,7 +10843,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10878,7 +10878,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeQueueSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10888,7 +10888,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10923,7 +10923,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteQueueSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10933,7 +10933,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -10968,7 +10968,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PurgeQueueSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -10978,7 +10978,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -11013,7 +11013,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SeekQueueSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -11023,7 +11023,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -11058,7 +11058,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RedriveQueueSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -11068,7 +11068,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -11101,7 +11101,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SendSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -11111,7 +11111,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -11146,7 +11146,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReceiveSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -11156,7 +11156,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -11191,7 +11191,7 @@ pub mod queue_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SettleSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -11201,7 +11201,7 @@ pub mod queue_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -11390,14 +11390,14 @@ pub mod queue_backup_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueBackupService/ExportQueue",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueBackupService", "ExportQueue"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ImportQueue creates a queue unless it exists, replaces its progress in one partition, and adds the
         /// exchanges and bindings that lead to it. A retry is safe until a worker has started.
@@ -11416,14 +11416,14 @@ pub mod queue_backup_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.QueueBackupService/ImportQueue",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.QueueBackupService", "ImportQueue"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -11567,7 +11567,7 @@ pub mod queue_backup_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExportQueueSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -11577,7 +11577,7 @@ pub mod queue_backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -11613,7 +11613,7 @@ pub mod queue_backup_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ImportQueueSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -11623,7 +11623,7 @@ pub mod queue_backup_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12161,14 +12161,14 @@ pub mod mirror_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorService/CreateMirror",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorService", "CreateMirror"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribeMirrors returns the progress of mirrors. It needs Describe on the cluster, and leaves out
         /// the topics that the caller may not describe.
@@ -12187,14 +12187,14 @@ pub mod mirror_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorService/DescribeMirrors",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorService", "DescribeMirrors"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ChangeMirror pauses, resumes or deletes a mirror.
         pub async fn change_mirror(
@@ -12212,14 +12212,14 @@ pub mod mirror_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorService/ChangeMirror",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorService", "ChangeMirror"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// VerifyMirror compares the next records of one partition with the source's.
         pub async fn verify_mirror(
@@ -12237,14 +12237,14 @@ pub mod mirror_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorService/VerifyMirror",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorService", "VerifyMirror"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// PromoteMirror makes topics writable. Repeat it until `waiting_for` is empty.
         pub async fn promote_mirror(
@@ -12262,14 +12262,14 @@ pub mod mirror_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorService/PromoteMirror",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorService", "PromoteMirror"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// RejoinMirror turns topics into mirrors of their promoted copies. Repeat it until `waiting_for` is
         /// empty.
@@ -12288,14 +12288,14 @@ pub mod mirror_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorService/RejoinMirror",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorService", "RejoinMirror"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// SetTopicMode makes topics read-only or writable. It needs Alter on the topics. Repeat it until
         /// `waiting_for` is empty.
@@ -12314,14 +12314,14 @@ pub mod mirror_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorService/SetTopicMode",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorService", "SetTopicMode"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ExportToMirror returns what a mirror of this cluster cannot get through Kafka's protocol. It
         /// needs Describe on the cluster, and leaves out the queues of topics that the caller may not describe.
@@ -12340,14 +12340,14 @@ pub mod mirror_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.MirrorService/ExportToMirror",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.MirrorService", "ExportToMirror"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -12543,7 +12543,7 @@ pub mod mirror_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateMirrorSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12553,7 +12553,7 @@ pub mod mirror_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12589,7 +12589,7 @@ pub mod mirror_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeMirrorsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12599,7 +12599,7 @@ pub mod mirror_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12634,7 +12634,7 @@ pub mod mirror_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeMirrorSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12644,7 +12644,7 @@ pub mod mirror_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12679,7 +12679,7 @@ pub mod mirror_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VerifyMirrorSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12689,7 +12689,7 @@ pub mod mirror_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12724,7 +12724,7 @@ pub mod mirror_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PromoteMirrorSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12734,7 +12734,7 @@ pub mod mirror_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12769,7 +12769,7 @@ pub mod mirror_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RejoinMirrorSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12779,7 +12779,7 @@ pub mod mirror_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12814,7 +12814,7 @@ pub mod mirror_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetTopicModeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12824,7 +12824,7 @@ pub mod mirror_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -12860,7 +12860,7 @@ pub mod mirror_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExportToMirrorSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -12870,7 +12870,7 @@ pub mod mirror_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13254,14 +13254,14 @@ pub mod remote_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.RemoteService/DescribeRemote",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.RemoteService", "DescribeRemote"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CheckRemote compares the next objects of one partition with its manifest.
         pub async fn check_remote(
@@ -13279,14 +13279,14 @@ pub mod remote_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.RemoteService/CheckRemote",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.RemoteService", "CheckRemote"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// FlushRemote uploads the stable records of one partition now.
         pub async fn flush_remote(
@@ -13304,14 +13304,14 @@ pub mod remote_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.RemoteService/FlushRemote",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.RemoteService", "FlushRemote"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// RestoreCluster starts to restore a lost cluster into this one, which must be empty. A repeated
         /// call changes nothing, unless it adds `take_over`.
@@ -13330,14 +13330,14 @@ pub mod remote_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.RemoteService/RestoreCluster",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.RemoteService", "RestoreCluster"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// RestoreTopic starts to restore a deleted topic, under a new id.
         pub async fn restore_topic(
@@ -13355,14 +13355,14 @@ pub mod remote_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.RemoteService/RestoreTopic",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.RemoteService", "RestoreTopic"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -13532,7 +13532,7 @@ pub mod remote_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeRemoteSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -13542,7 +13542,7 @@ pub mod remote_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13577,7 +13577,7 @@ pub mod remote_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CheckRemoteSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -13587,7 +13587,7 @@ pub mod remote_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13622,7 +13622,7 @@ pub mod remote_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FlushRemoteSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -13632,7 +13632,7 @@ pub mod remote_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13667,7 +13667,7 @@ pub mod remote_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestoreClusterSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -13677,7 +13677,7 @@ pub mod remote_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13712,7 +13712,7 @@ pub mod remote_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestoreTopicSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -13722,7 +13722,7 @@ pub mod remote_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14033,14 +14033,14 @@ pub mod schema_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SchemaService/RegisterSchema",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SchemaService", "RegisterSchema"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// GetSchema returns a schema by id, or by subject and version.
         pub async fn get_schema(
@@ -14058,14 +14058,14 @@ pub mod schema_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SchemaService/GetSchema",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SchemaService", "GetSchema"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListSubjects lists one page of the subjects that the caller may describe.
         pub async fn list_subjects(
@@ -14083,14 +14083,14 @@ pub mod schema_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SchemaService/ListSubjects",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SchemaService", "ListSubjects"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DeleteSubject deletes one version of a subject, or all of them.
         pub async fn delete_subject(
@@ -14108,14 +14108,14 @@ pub mod schema_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SchemaService/DeleteSubject",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SchemaService", "DeleteSubject"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ConfigureSubject reads or changes the compatibility level and the mode.
         pub async fn configure_subject(
@@ -14133,14 +14133,14 @@ pub mod schema_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SchemaService/ConfigureSubject",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SchemaService", "ConfigureSubject"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -14309,7 +14309,7 @@ pub mod schema_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RegisterSchemaSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14319,7 +14319,7 @@ pub mod schema_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14354,7 +14354,7 @@ pub mod schema_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetSchemaSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14364,7 +14364,7 @@ pub mod schema_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14399,7 +14399,7 @@ pub mod schema_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSubjectsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14409,7 +14409,7 @@ pub mod schema_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14444,7 +14444,7 @@ pub mod schema_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSubjectSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14454,7 +14454,7 @@ pub mod schema_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -14490,7 +14490,7 @@ pub mod schema_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConfigureSubjectSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -14500,7 +14500,7 @@ pub mod schema_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15192,14 +15192,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/WhoAmI",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "WhoAmI"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribeSecurity returns the responding broker's mode, and what enforcing it would deny.
         pub async fn describe_security(
@@ -15217,7 +15217,7 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/DescribeSecurity",
             );
@@ -15226,7 +15226,7 @@ pub mod security_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.SecurityService", "DescribeSecurity"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CreateUser creates a user. It fails with DUPLICATE_RESOURCE if the user exists.
         pub async fn create_user(
@@ -15244,14 +15244,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/CreateUser",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "CreateUser"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// SetPassword replaces a user's password. Clients that used the old one must authenticate again.
         pub async fn set_password(
@@ -15269,14 +15269,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/SetPassword",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "SetPassword"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DeleteUser deletes a user with its password, tokens, ACLs and quotas.
         pub async fn delete_user(
@@ -15294,14 +15294,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/DeleteUser",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "DeleteUser"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListUsers lists the users, sorted by name.
         pub async fn list_users(
@@ -15319,14 +15319,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/ListUsers",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "ListUsers"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CreateToken creates an API token that authenticates as a user.
         pub async fn create_token(
@@ -15344,14 +15344,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/CreateToken",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "CreateToken"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DeleteToken revokes an API token.
         pub async fn delete_token(
@@ -15369,14 +15369,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/DeleteToken",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "DeleteToken"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListTokens lists API tokens without their secrets, sorted by id.
         pub async fn list_tokens(
@@ -15394,14 +15394,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/ListTokens",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "ListTokens"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CreateAcls adds ACLs. Adding one that exists has no effect.
         pub async fn create_acls(
@@ -15419,14 +15419,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/CreateAcls",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "CreateAcls"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DeleteAcls deletes the ACLs that match any of the filters.
         pub async fn delete_acls(
@@ -15444,14 +15444,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/DeleteAcls",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "DeleteAcls"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListAcls lists ACLs, sorted by principal and resource.
         pub async fn list_acls(
@@ -15469,14 +15469,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/ListAcls",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "ListAcls"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CheckAcl says whether a principal may do something when ACLs are enforced, and why.
         pub async fn check_acl(
@@ -15494,14 +15494,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/CheckAcl",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "CheckAcl"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// SetQuotas sets or removes the quotas of a user.
         pub async fn set_quotas(
@@ -15519,14 +15519,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/SetQuotas",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "SetQuotas"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListQuotas lists all quotas, sorted by user.
         pub async fn list_quotas(
@@ -15544,14 +15544,14 @@ pub mod security_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.SecurityService/ListQuotas",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.SecurityService", "ListQuotas"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -15794,7 +15794,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = WhoAmISvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15804,7 +15804,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15840,7 +15840,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeSecuritySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15850,7 +15850,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15885,7 +15885,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateUserSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15895,7 +15895,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15930,7 +15930,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetPasswordSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15940,7 +15940,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -15975,7 +15975,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteUserSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -15985,7 +15985,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16020,7 +16020,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListUsersSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16030,7 +16030,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16065,7 +16065,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateTokenSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16075,7 +16075,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16110,7 +16110,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteTokenSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16120,7 +16120,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16155,7 +16155,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListTokensSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16165,7 +16165,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16200,7 +16200,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateAclsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16210,7 +16210,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16245,7 +16245,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteAclsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16255,7 +16255,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16290,7 +16290,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListAclsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16300,7 +16300,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16335,7 +16335,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CheckAclSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16345,7 +16345,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16380,7 +16380,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetQuotasSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16390,7 +16390,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16425,7 +16425,7 @@ pub mod security_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListQuotasSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -16435,7 +16435,7 @@ pub mod security_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -16764,7 +16764,7 @@ pub mod topology_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TopologyService/ListQueueDefinitions",
             );
@@ -16773,7 +16773,7 @@ pub mod topology_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.TopologyService", "ListQueueDefinitions"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ConfigureQueue changes the given settings of a queue, and keeps the others. It can also create it.
         pub async fn configure_queue(
@@ -16791,14 +16791,14 @@ pub mod topology_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TopologyService/ConfigureQueue",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.TopologyService", "ConfigureQueue"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListExchanges lists one page of the exchanges that the caller may describe.
         pub async fn list_exchanges(
@@ -16816,14 +16816,14 @@ pub mod topology_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TopologyService/ListExchanges",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.TopologyService", "ListExchanges"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CreateExchange succeeds if the same exchange exists, and fails with DUPLICATE_RESOURCE if it differs.
         pub async fn create_exchange(
@@ -16841,14 +16841,14 @@ pub mod topology_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TopologyService/CreateExchange",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.TopologyService", "CreateExchange"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DeleteExchange deletes an exchange if it exists, with the bindings from and to it.
         pub async fn delete_exchange(
@@ -16866,14 +16866,14 @@ pub mod topology_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TopologyService/DeleteExchange",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.TopologyService", "DeleteExchange"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ChangeBinding adds or removes a binding.
         pub async fn change_binding(
@@ -16891,14 +16891,14 @@ pub mod topology_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TopologyService/ChangeBinding",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("tidelog.v1.TopologyService", "ChangeBinding"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -17077,7 +17077,7 @@ pub mod topology_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListQueueDefinitionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -17087,7 +17087,7 @@ pub mod topology_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -17123,7 +17123,7 @@ pub mod topology_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConfigureQueueSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -17133,7 +17133,7 @@ pub mod topology_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -17169,7 +17169,7 @@ pub mod topology_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListExchangesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -17179,7 +17179,7 @@ pub mod topology_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -17215,7 +17215,7 @@ pub mod topology_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateExchangeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -17225,7 +17225,7 @@ pub mod topology_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -17261,7 +17261,7 @@ pub mod topology_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteExchangeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -17271,7 +17271,7 @@ pub mod topology_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -17307,7 +17307,7 @@ pub mod topology_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeBindingSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -17317,7 +17317,7 @@ pub mod topology_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -17707,7 +17707,7 @@ pub mod transaction_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionService/InitTransactions",
             );
@@ -17716,7 +17716,7 @@ pub mod transaction_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.TransactionService", "InitTransactions"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// CommitTransactionOffsets adds offsets to the transaction, and begins one if none is open. The
         /// checks and errors are those of CommitOffsets. Until the transaction ends, FetchOffsets returns the
@@ -17736,7 +17736,7 @@ pub mod transaction_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionService/CommitTransactionOffsets",
             );
@@ -17748,7 +17748,7 @@ pub mod transaction_service_client {
                         "CommitTransactionOffsets",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// EndTransaction commits or aborts. Success means that the decision is on disk at a quorum. The call
         /// also waits up to 2 s for all partitions to make the result visible.
@@ -17767,7 +17767,7 @@ pub mod transaction_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionService/EndTransaction",
             );
@@ -17776,7 +17776,7 @@ pub mod transaction_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.TransactionService", "EndTransaction"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// DescribeTransaction describes a transactional id, or fails with TRANSACTIONAL_ID_NOT_FOUND.
         pub async fn describe_transaction(
@@ -17794,7 +17794,7 @@ pub mod transaction_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionService/DescribeTransaction",
             );
@@ -17806,7 +17806,7 @@ pub mod transaction_service_client {
                         "DescribeTransaction",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListTransactions lists one page of the transactional ids that the caller may describe.
         pub async fn list_transactions(
@@ -17824,7 +17824,7 @@ pub mod transaction_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionService/ListTransactions",
             );
@@ -17833,7 +17833,7 @@ pub mod transaction_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.TransactionService", "ListTransactions"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// AbortTransaction aborts another producer's open transaction, as its timeout would. It fails with
         /// TRANSACTIONAL_ID_NOT_FOUND, or with INVALID_TXN_STATE if no transaction is open.
@@ -17852,7 +17852,7 @@ pub mod transaction_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionService/AbortTransaction",
             );
@@ -17861,7 +17861,7 @@ pub mod transaction_service_client {
                 .insert(
                     GrpcMethod::new("tidelog.v1.TransactionService", "AbortTransaction"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// ListOpenTransactions lists the transactions that hold back the read-committed consumers of a
         /// partition.
@@ -17880,7 +17880,7 @@ pub mod transaction_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionService/ListOpenTransactions",
             );
@@ -17892,7 +17892,7 @@ pub mod transaction_service_client {
                         "ListOpenTransactions",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
         /// AbortOrphanedTransaction aborts a transaction that is open in a partition although no coordinator
         /// knows it, which an unsafe recovery can cause. It fails with INVALID_TXN_STATE otherwise.
@@ -17911,7 +17911,7 @@ pub mod transaction_service_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
+            let codec = crate::unary::AnyCodec;
             let path = http::uri::PathAndQuery::from_static(
                 "/tidelog.v1.TransactionService/AbortOrphanedTransaction",
             );
@@ -17923,7 +17923,7 @@ pub mod transaction_service_client {
                         "AbortOrphanedTransaction",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path, codec).await
         }
     }
 }
@@ -18137,7 +18137,7 @@ pub mod transaction_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InitTransactionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -18147,7 +18147,7 @@ pub mod transaction_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18190,7 +18190,7 @@ pub mod transaction_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CommitTransactionOffsetsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -18200,7 +18200,7 @@ pub mod transaction_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18236,7 +18236,7 @@ pub mod transaction_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = EndTransactionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -18246,7 +18246,7 @@ pub mod transaction_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18285,7 +18285,7 @@ pub mod transaction_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeTransactionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -18295,7 +18295,7 @@ pub mod transaction_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18334,7 +18334,7 @@ pub mod transaction_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListTransactionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -18344,7 +18344,7 @@ pub mod transaction_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18383,7 +18383,7 @@ pub mod transaction_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AbortTransactionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -18393,7 +18393,7 @@ pub mod transaction_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18432,7 +18432,7 @@ pub mod transaction_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListOpenTransactionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -18442,7 +18442,7 @@ pub mod transaction_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -18485,7 +18485,7 @@ pub mod transaction_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AbortOrphanedTransactionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let codec = crate::unary::AnyCodec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -18495,7 +18495,7 @@ pub mod transaction_service_server {
                                 max_decoding_message_size,
                                 max_encoding_message_size,
                             );
-                        let res = grpc.unary(method, req).await;
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -77,5 +77,21 @@ fn generate(contract: &Path, protos: &[String], builder: Builder, out: &PathBuf)
         .out_dir(folder.path())
         .compile_fds(descriptors)
         .unwrap();
-    fs::rename(folder.path().join("tidelog.v1.rs"), out).unwrap();
+    let code = fs::read_to_string(folder.path().join("tidelog.v1.rs")).unwrap();
+    fs::write(out, share_unary_code(&code)).unwrap();
+}
+
+/// Makes the unary methods use `src/unary.rs`. Each method creates a codec and then calls tonic.
+fn share_unary_code(code: &str) -> String {
+    const CODEC: &str = "tonic_prost::ProstCodec::default()";
+    let mut methods = code.split(CODEC);
+    let mut shared = methods.next().unwrap().to_owned();
+    for method in methods {
+        let changed = method
+            .replace("self.inner.unary(", "crate::unary::call(&mut self.inner, ")
+            .replace("grpc.unary(", "crate::unary::serve(&mut grpc, ");
+        shared.extend([if changed == method { CODEC } else { "crate::unary::AnyCodec" }, &changed]);
+    }
+    assert!(!shared.contains(".unary("), "tonic generates another kind of unary call");
+    shared
 }
