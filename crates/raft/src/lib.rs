@@ -139,6 +139,8 @@ pub use environment::connector::{BoxedIo, Connector, Dial, Io, Lookup, TcpConnec
 pub use environment::executor::{
     Executor, InlineExecutor, Job, ThreadExecutor, run as run_blocking,
 };
+#[doc(hidden)]
+pub use environment::hooks::{RecoveryEvent, SimulationHooks};
 pub use environment::ticker::Ticker;
 #[doc(hidden)]
 pub use link::decoders;

@@ -1,6 +1,6 @@
 //! Deliberately injected bugs ("canaries"), which prove that the tests can catch them.
 //!
-//! This module exists only in builds with `--cfg tidelog_faults`. In all other builds,
+//! Only builds with `--cfg tidelog_faults` contain the bugs. In all other builds,
 //! [`canary!`](crate::canary!) is the constant `false`.
 
 use std::sync::OnceLock;

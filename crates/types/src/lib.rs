@@ -51,10 +51,8 @@ macro_rules! display_as_number {
 
 pub mod acl;
 pub mod batch;
-#[cfg(tidelog_faults)]
+#[doc(hidden)]
 pub mod canary;
-#[cfg(tidelog_faults)]
-pub mod cpu_shortage;
 mod deprecated;
 mod durability;
 mod error_code;
@@ -70,10 +68,6 @@ mod names;
 pub mod partitioner;
 mod positions;
 pub mod queue;
-#[cfg(tidelog_faults)]
-pub mod recovery_events;
-#[cfg(tidelog_faults)]
-pub mod repeats;
 pub mod schema;
 pub mod sync;
 pub mod transaction;

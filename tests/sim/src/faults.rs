@@ -5,11 +5,12 @@ use std::fmt;
 use std::time::Duration;
 
 use tidelog_log::sim::{Action, CrashPlan, Fault as DiskFault};
-use tidelog_types::{BrokerId, cpu_shortage, repeats};
+use tidelog_types::BrokerId;
 use turmoil::Sim;
 
 use crate::cluster::{CLIENTS, Machine, host};
 use crate::dice::Dice;
+use crate::hooks::HOOKS;
 use crate::observer::Observer;
 use crate::rot;
 use crate::trace::Trace;
@@ -275,7 +276,7 @@ impl Injector {
             Kind::TransferStorm => storms.transfers.raged(),
             Kind::Moves => storms.moves.raged(),
             Kind::Repeats => {
-                std::mem::replace(&mut self.repeated, repeats::repeated()) < repeats::repeated()
+                std::mem::replace(&mut self.repeated, HOOKS.repeated()) < HOOKS.repeated()
             }
             _ => false,
         };
@@ -355,8 +356,8 @@ fn begin(
         }
         Kind::TransferStorm => machine.storms.transfers.begin(),
         Kind::Moves => machine.storms.moves.begin(),
-        Kind::Repeats => repeats::begin(),
-        Kind::CpuShortage => cpu_shortage::begin(),
+        Kind::Repeats => HOOKS.repeats.begin(),
+        Kind::CpuShortage => HOOKS.cpu_shortage.begin(),
         Kind::Wipe => {
             observer.wipes(fault.broker);
             machine.lose_disk(sim);
@@ -416,7 +417,7 @@ fn end(fault: &Fault, sim: &mut Sim<'_>, machines: &mut [Machine]) {
         Kind::ClockJump | Kind::Decay => {}
         Kind::TransferStorm => machine.storms.transfers.end(),
         Kind::Moves => machine.storms.moves.end(),
-        Kind::Repeats => repeats::end(),
-        Kind::CpuShortage => cpu_shortage::end(),
+        Kind::Repeats => HOOKS.repeats.end(),
+        Kind::CpuShortage => HOOKS.cpu_shortage.end(),
     }
 }

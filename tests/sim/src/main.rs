@@ -1,7 +1,7 @@
 //! Deterministic simulation: real brokers and clients in one process, on a simulated network, disk
 //! and clock.
 //!
-//! `cd tests/sim && cargo run -- --seed N` runs one seed. The same seed always produces
+//! `tidelog-sim --seed N` runs one seed. The same seed always produces
 //! the same trace, byte for byte, so every failure can be replayed. `--seeds A..B` runs many seeds,
 //! each in its own process, because dependencies seed their random state once per process.
 //!
@@ -19,62 +19,54 @@
 //! `canaries` injects known bugs to show that the invariants can fail, and `report` runs all checks
 //! to generate `docs/reliability.md`.
 
-cfg_if::cfg_if! {
-    if #[cfg(tokio_unstable)] {
-        mod canaries;
-        mod cluster;
-        mod combined;
-        mod dice;
-        mod disk;
-        mod faults;
-        mod figures;
-        mod flusher;
-        mod grouping;
-        mod history;
-        mod index_store;
-        mod invariants;
-        mod kafka;
-        mod keys;
-        mod logs;
-        mod mirroring;
+mod canaries;
+mod cluster;
+mod combined;
+mod dice;
+mod disk;
+mod faults;
+mod figures;
+mod flusher;
+mod grouping;
+mod history;
+mod hooks;
+mod index_store;
+mod invariants;
+mod kafka;
+mod keys;
+mod logs;
+mod mirroring;
 mod network;
-        mod observer;
-        mod page;
-        mod parts;
-        mod plan;
-        mod producing;
-        mod queues;
-        mod range;
-        mod reading;
-        mod recovering;
-        mod replacing;
-        mod report;
-        mod roster;
-        mod rot;
-        mod run;
-        mod simulation;
-        mod steward;
-        mod surroundings;
-        mod tiering;
-        mod torn_tail_wait;
-        mod trace;
-        mod transactions;
-        mod trimming;
-        mod viewing;
-        mod votes;
-        mod workload;
-        mod workloads;
+mod observer;
+mod page;
+mod parts;
+mod plan;
+mod producing;
+mod queues;
+mod range;
+mod reading;
+mod recovering;
+mod replacing;
+mod report;
+mod roster;
+mod rot;
+mod run;
+mod simulation;
+mod steward;
+mod surroundings;
+mod tiering;
+mod torn_tail_wait;
+mod trace;
+mod transactions;
+mod trimming;
+mod viewing;
+mod votes;
+mod workload;
+mod workloads;
 
-        #[global_allocator]
-        static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-        fn main() -> std::process::ExitCode {
-            run::main()
-        }
-    } else {
-        fn main() -> std::process::ExitCode {
-            eprintln!("the simulator needs its own build flags: run `cd tests/sim && cargo run -- --seed 1`");
-            std::process::ExitCode::from(2)
-        }
-    }
+fn main() -> std::process::ExitCode {
+    run::main()
 }

@@ -102,7 +102,11 @@ pub(crate) fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let cores = || thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let jobs = arguments.jobs.map_or_else(cores, NonZeroUsize::get);
-    let What { seed, seeds, report, canaries: _ } = arguments.what;
+    let What { seed, seeds, report, canaries } = arguments.what;
+    if !cfg!(tidelog_faults) && (canaries || report.is_some() || arguments.canary.is_some()) {
+        eprintln!("this build has no injected bugs: use `cargo run` in the folder tests/sim");
+        return ExitCode::from(2);
+    }
     match (seed, seeds, report) {
         (Some(seed), _, _) => run_seed(seed, &arguments),
         (None, Some(seeds), _) => run_range(seeds, &arguments, jobs),
@@ -129,7 +133,7 @@ fn run_range(seeds: Seeds, arguments: &Arguments, jobs: usize) -> ExitCode {
 
 fn run_seed(seed: u64, arguments: &Arguments) -> ExitCode {
     arguments.canary.into_iter().for_each(plant);
-    // Hashers, the random generators of dependencies and openraft's election timeouts all get their
+    // Hashers, Tokio's scheduler, openraft's election timeouts and other dependencies all get their
     // entropy from the operating system. Replace that source with the seed.
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
     let trace = Trace::new(if arguments.brief { Detail::Events } else { Detail::Operations });

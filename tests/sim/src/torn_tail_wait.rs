@@ -11,14 +11,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use tidelog_raft::RecoveryEvent as Event;
 use tidelog_types::partitioner::partition_for_key;
-use tidelog_types::recovery_events::{self, Event};
 use tidelog_types::{BrokerId, NodeId, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::COORDINATORS;
 use crate::combined::{DEAD_MIXED, MIXED};
 use crate::history::Shared;
+use crate::hooks::HOOKS;
 use crate::keys::REGISTERS;
 use crate::queues::{DEAD_JOBS, JOBS};
 use crate::transactions::{ACCOUNTS, COPIES};
@@ -87,7 +88,7 @@ pub(crate) struct TornTailWaits {
 impl TornTailWaits {
     /// Records the brokers' events in `history`. `heal` is when the faults end.
     pub(crate) fn listen(history: Shared, heal: Duration) {
-        recovery_events::listen(move |event| {
+        HOOKS.listen(move |event| {
             let now = now();
             history.lock().torn_tail_waits.record(event, now, heal);
         });

@@ -1,5 +1,5 @@
-//! The broker writes a dead letter with the permissions of the user who chose its queue. This test is
-//! built with the injected bugs, so that it can show that the check is needed.
+//! The broker writes a dead letter with the permissions of the user who chose its queue. This test also
+//! catches the injected bug `DestinationNotAuthorized`.
 
 use std::time::{Duration, Instant};
 

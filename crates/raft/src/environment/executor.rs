@@ -8,6 +8,8 @@ use std::{fmt, io};
 use tidelog_types::sync::MutexExt;
 use tokio::sync::oneshot;
 
+use super::hooks::Hooks;
+
 /// A piece of blocking work.
 pub type Job = Box<dyn FnOnce() + Send>;
 
@@ -15,6 +17,13 @@ pub type Job = Box<dyn FnOnce() + Send>;
 pub trait Executor: Send + Sync + fmt::Debug + 'static {
     /// Runs `job` soon, in no particular order.
     fn run(&self, job: Job);
+
+    /// The hooks of the simulator that this executor belongs to. They are not a field of
+    /// `Environment`, because released programs construct that struct.
+    #[doc(hidden)]
+    fn simulation_hooks(&self) -> Hooks {
+        None
+    }
 }
 
 /// Runs `work` on `executor` and waits for its result. Cancelling the wait does not cancel the

@@ -6,6 +6,7 @@
 pub(crate) mod clock;
 pub(crate) mod connector;
 pub(crate) mod executor;
+pub(crate) mod hooks;
 pub(crate) mod ticker;
 
 use std::sync::Arc;

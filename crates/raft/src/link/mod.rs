@@ -28,8 +28,6 @@ pub(crate) mod peers;
 pub(crate) mod reachability;
 pub(crate) mod read_log;
 pub(crate) mod rejections;
-#[cfg(tidelog_faults)]
-mod repeats;
 pub(crate) mod server;
 pub(crate) mod session;
 pub(crate) mod stragglers;

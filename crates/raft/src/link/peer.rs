@@ -25,6 +25,7 @@ use super::reachability::Reachability;
 use super::session::Session;
 use super::{CONNECT_TIMEOUT, channel, server};
 use crate::environment::connector::Connector;
+use crate::environment::hooks::Hooks;
 use crate::environment::ticker::Ticker;
 
 /// The liveness of a peer.
@@ -112,6 +113,7 @@ pub(super) struct Sinks {
     /// Incremented when a peer's clock jumps or the set of brokers changes.
     pub(super) clock_changes: AtomicU64,
     pub(super) reachability: Arc<Reachability>,
+    pub(super) hooks: Hooks,
 }
 
 /// What this node has learned about a peer.
@@ -303,8 +305,8 @@ impl Peer {
         address: &str,
     ) -> Result<Connection, DialError> {
         let channel = channel::open(connector, address, Some(self.node.broker)).await?;
-        let appends = Session::open(channel.clone(), self.hello.clone());
-        let control = Session::open(channel.clone(), self.hello.clone());
+        let appends = Session::open(channel.clone(), self.hello.clone(), self.sinks.hooks);
+        let control = Session::open(channel.clone(), self.hello.clone(), self.sinks.hooks);
         let (appends, control) = futures_util::future::try_join(appends, control).await?;
         Ok(Connection { appends, control, channel })
     }

@@ -17,7 +17,9 @@ use tokio::time::Instant;
 use super::fence::Fence;
 use super::peer::{Peer, PeerStatus, Probing, Sinks};
 use super::reachability::Reachability;
+use crate::environment::Environment;
 use crate::environment::connector::Connector;
+use crate::environment::hooks::Hooks;
 use crate::throttle::learners::LearnerThrottle;
 
 /// The maximum number of addresses to remember for nodes that connected to this one but are not
@@ -79,7 +81,7 @@ impl Peers {
         me: NodeId,
         cluster_id: String,
         address: String,
-        connector: Arc<dyn Connector>,
+        env: &Environment,
         probing: Probing,
         learner_throttle: LearnerThrottle,
         fence: Arc<Fence>,
@@ -92,12 +94,13 @@ impl Peers {
         // expire only after the peer has missed several probes in a row.
         let reachability = Arc::new(Reachability::new(me, probing.every + probing.missed));
         let (known, liveness, fenced_by_peer, clock_changes) = Default::default();
-        let sinks = Arc::new(Sinks { deaths, fenced_by_peer, clock_changes, reachability });
+        let hooks = env.executor.simulation_hooks();
+        let sinks = Arc::new(Sinks { deaths, fenced_by_peer, clock_changes, reachability, hooks });
         let peers = Self {
             me,
             cluster_id,
             address,
-            connector,
+            connector: Arc::clone(&env.connector),
             probing,
             learner_throttle,
             reachability: Arc::clone(&sinks.reachability),
@@ -107,6 +110,10 @@ impl Peers {
             fence,
         };
         (Arc::new(peers), died)
+    }
+
+    pub(crate) fn hooks(&self) -> Hooks {
+        self.sinks.hooks
     }
 
     /// Returns the peer for `node`. The first call starts its task.

@@ -7,17 +7,18 @@ use std::sync::{Arc, Mutex, Weak};
 use tidelog_proto::framing::EXCHANGE;
 use tidelog_proto::v1::raft_request::Body as RequestBody;
 use tidelog_proto::v1::{
-    ExchangeRequest, ExchangeResponse, RaftRequest, RaftResponse, StreamHello,
+    EndStream, ExchangeRequest, ExchangeResponse, RaftRequest, RaftResponse, StreamHello,
 };
 use tidelog_types::sync::MutexExt;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
 use tonic::transport::Channel;
 
 use super::batches::batches;
 use super::{LINK_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::environment::hooks::{Hooks, SimulationHooks};
 use crate::runtime::mpsc;
 
 /// The stream has closed. The caller should retry on the next connection.
@@ -44,22 +45,16 @@ pub(crate) struct Session {
     last_heard: Mutex<Instant>,
     ended: Notify,
     reader: Mutex<Option<AbortHandle>>,
+    hooks: Hooks,
 }
 
 #[derive(Debug)]
-pub(super) struct Queued {
+struct Queued {
     request: RaftRequest,
     bytes: usize,
     /// This request's share of the limit on queued bytes. It is released when the request is handed
     /// to HTTP/2.
     _permit: Option<OwnedSemaphorePermit>,
-}
-
-#[cfg(tidelog_faults)]
-impl Queued {
-    pub(super) fn small(request: RaftRequest) -> Self {
-        Self { request, bytes: 0, _permit: None }
-    }
 }
 
 impl Session {
@@ -68,6 +63,7 @@ impl Session {
     pub(crate) async fn open(
         channel: Channel,
         hello: StreamHello,
+        hooks: Hooks,
     ) -> Result<Arc<Self>, tonic::Status> {
         // This queue needs no bound of its own. `budget` limits the queued log entries to
         // `LINK_BYTES_MAX` bytes, and other requests are small. If the queue stops draining, the
@@ -90,6 +86,7 @@ impl Session {
             last_heard: Mutex::new(Instant::now()),
             ended: Notify::new(),
             reader: Mutex::default(),
+            hooks,
         });
         let reader = tokio::spawn(read(Arc::downgrade(&session), responses)).abort_handle();
         *session.reader.locked() = Some(reader);
@@ -145,13 +142,31 @@ impl Session {
         bytes: usize,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<(), ConnectionLost> {
-        #[cfg(tidelog_faults)]
-        super::repeats::repeat(
-            &self.queue,
-            &request,
-            self.next_stream.fetch_add(1, Ordering::Relaxed),
-        );
+        if let Some(hooks) = self.hooks {
+            self.duplicate(hooks, &request);
+        }
         self.queue.try_send(Queued { request, bytes, _permit: permit }).map_err(|_| ConnectionLost)
+    }
+
+    /// Sends `request` again later if the simulator asks for that. The duplicate has its own stream
+    /// id, whose responses are ignored.
+    fn duplicate(&self, hooks: &dyn SimulationHooks, request: &RaftRequest) {
+        if matches!(request.body, Some(RequestBody::End(_) | RequestBody::Probe(_)) | None) {
+            return;
+        }
+        let Some(delay) = hooks.duplicate_after() else { return };
+        let stream = self.next_stream.fetch_add(1, Ordering::Relaxed);
+        let body = Some(RequestBody::End(EndStream {}));
+        let end = RaftRequest { group: request.group.clone(), stream, body };
+        let requests = [RaftRequest { stream, ..request.clone() }, end];
+        let queue = self.queue.clone();
+        tokio::spawn(async move {
+            sleep(delay).await;
+            for request in requests {
+                // The connection may have closed in the meantime.
+                drop(queue.try_send(Queued { request, bytes: 0, _permit: None }));
+            }
+        });
     }
 
     /// Fails all outstanding and future calls.

@@ -148,14 +148,13 @@ impl Node {
     pub async fn open(config: NodeConfig, mut env: Environment) -> Result<Self, Error> {
         let ticker = Ticker::from_now();
         let probing = Probing { every: config.probe, missed: config.probe_missed, ticker };
-        let connector = Arc::clone(&env.connector);
         let (disk, executor) = (Arc::clone(&env.disk), Arc::clone(&env.executor));
         let fence = Arc::new(Fence::open(disk, config.data_dir.clone(), executor).await?);
         let (peers, died) = Peers::new(
             config.node,
             config.cluster_id.clone(),
             config.address.clone().unwrap_or_default(),
-            connector,
+            &env,
             probing,
             LearnerThrottle::new(config.learn_rate_max),
             fence,
@@ -180,7 +179,7 @@ impl Node {
             cache: Arc::new(CacheBudget::new(config.tail_cache_bytes as u64)),
             reads: Throttle::new(config.read_rate_max).map(Arc::new),
             background: BackgroundThrottle::new(config.bulk),
-            proposals: Arc::default(),
+            proposals: Arc::new(ProposalSlots::new(peers.hooks())),
             started: Instant::now(),
             config,
             env,

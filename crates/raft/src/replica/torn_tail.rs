@@ -33,6 +33,7 @@ use tracing::{info, warn};
 use super::Replica;
 use crate::config::Vote;
 use crate::environment::executor::{self, Executor};
+use crate::environment::hooks::RecoveryEvent;
 use crate::link::wire::{self, Candidacy};
 use crate::store::completion;
 
@@ -151,14 +152,13 @@ impl Replica {
     fn publish_wait(&self, absent: &BTreeSet<NodeId>, waited: Option<Duration>, limit: Duration) {
         let wait = |waited| {
             let absent = Vec::from_iter(absent.iter().copied());
-            #[cfg(tidelog_faults)]
-            tidelog_types::recovery_events::record(
-                tidelog_types::recovery_events::Event::TornTailWait {
+            if let Some(hooks) = self.failover.peers.hooks() {
+                hooks.record(RecoveryEvent::TornTailWait {
                     group: self.group,
                     absent: absent.clone(),
                     waited,
-                },
-            );
+                });
+            }
             TornTailWait { absent, remaining: limit.saturating_sub(waited) }
         };
         *self.torn_tail_wait.locked() = waited.map(wait);

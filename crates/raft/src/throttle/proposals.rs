@@ -20,6 +20,8 @@ use tidelog_types::sync::MutexExt;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
+use crate::environment::hooks::Hooks;
+
 /// An entry needs a slot if its first batch is smaller than this. Merging larger batches saves
 /// little, because their cost is in their bytes.
 const SMALL_BYTES: usize = 64 * 1024;
@@ -70,6 +72,7 @@ struct State {
     was_busy: bool,
     /// Whether the [`monitor`] task is running. It always is while the limit applies.
     is_monitored: bool,
+    hooks: Hooks,
 }
 
 /// The permission to propose one entry. Dropping it releases the slot.
@@ -85,6 +88,10 @@ pub(crate) enum Admission {
 }
 
 impl ProposalSlots {
+    pub(crate) fn new(hooks: Hooks) -> Self {
+        Self(Mutex::new(State { hooks, ..State::default() }))
+    }
+
     /// Asks for a slot for an entry that starts with a batch of `bytes`.
     pub(crate) fn acquire(self: &Arc<Self>, bytes: usize) -> Admission {
         if bytes >= SMALL_BYTES {
@@ -152,11 +159,11 @@ impl ProposalSlots {
 
 impl State {
     fn is_limited(&self) -> bool {
-        #[cfg(tidelog_faults)]
-        if tidelog_types::cpu_shortage::is_on() {
-            return true;
-        }
-        self.limited_until.is_some()
+        self.limited_until.is_some() || self.is_shortage_simulated()
+    }
+
+    fn is_shortage_simulated(&self) -> bool {
+        self.hooks.is_some_and(|hooks| hooks.is_short_of_cpu())
     }
 
     fn slots_in_use(&self) -> usize {
@@ -164,19 +171,12 @@ impl State {
     }
 
     fn has_free_slot(&self) -> bool {
-        let limit = slots_min().max(self.waiters.len() / WAITERS_PER_SLOT);
+        // A simulated cluster has too few partitions to fill `SLOTS_MIN` slots. Lower the limit, so
+        // that the simulator still tests partitions that wait for a slot.
+        let slots_min = if self.is_shortage_simulated() { SLOTS_BUSY } else { SLOTS_MIN };
+        let limit = slots_min.max(self.waiters.len() / WAITERS_PER_SLOT);
         !self.is_limited() || self.slots_in_use() < limit
     }
-}
-
-fn slots_min() -> usize {
-    // A simulated cluster has too few partitions to fill `SLOTS_MIN` slots. Lower the limit, so
-    // that the simulator still tests partitions that wait for a slot.
-    #[cfg(tidelog_faults)]
-    if tidelog_types::cpu_shortage::is_on() {
-        return SLOTS_BUSY;
-    }
-    SLOTS_MIN
 }
 
 impl Drop for Slot {

@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 use tracing::{debug, info};
 
 use crate::config::{Vote, stored_vote};
+use crate::environment::hooks::RecoveryEvent;
 use crate::link::read_log::LogStream;
 use crate::node::{Kind, Node, Shared};
 use crate::store::completion;
@@ -82,10 +83,9 @@ impl Node {
     ) -> Result<RepairStats, RepairError> {
         let shared = &self.shared;
         let _guard = RepairGuard::take(shared, group)?;
-        #[cfg(tidelog_faults)]
-        tidelog_types::recovery_events::record(
-            tidelog_types::recovery_events::Event::RepairAttempt { node: self.id(), group },
-        );
+        if let Some(hooks) = shared.peers.hooks() {
+            hooks.record(RecoveryEvent::RepairAttempt { node: self.id(), group });
+        }
         let env = self.log_env();
         if shared.blocking(move || Log::is_behind(&env, group)).await?? {
             return self.catch_up(group, voters).await;
