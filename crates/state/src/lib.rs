@@ -45,7 +45,8 @@
 //!
 //! Brokers replay old logs, and two versions apply the same log during a rolling upgrade. Changing
 //! the effect of an existing command would therefore make replicas diverge. Put new commands and
-//! new behaviour behind a feature level (see [`metadata`]). The files in `tests/golden/bytes` pin
+//! new behaviour behind a feature level (see [`metadata`]). The files in
+//! `tests/integration/state/golden/bytes` pin
 //! the encodings. The text of a rejection is not part of the state and can change freely.
 
 pub mod archive;

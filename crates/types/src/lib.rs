@@ -34,7 +34,7 @@
 //! # Invariants
 //!
 //! - This crate does no I/O, reads no clock, draws no random numbers and needs no runtime. The only
-//!   exceptions are the fault-injection modules, which exist only in test builds with `--cfg
+//!   exceptions are the fault-injection modules, which act only in test builds with `--cfg
 //!   tidelog_faults`.
 //! - Decoding untrusted bytes never panics, and decompression always has a size limit.
 
