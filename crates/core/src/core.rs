@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tidelog_proto::v1::Error;
 use tidelog_raft::{Node, RaftServer};
+use tidelog_types::opaque::Opaque;
 use tidelog_types::{ErrorCode, Timestamp};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -36,17 +37,19 @@ use crate::transactions::coordinator::Completions;
 use crate::{FetchSessions, GaugeGuard, KafkaCounters, Tls, limits, metrics};
 
 /// A broker's shared state. It exists from startup, before the broker has found its cluster.
+///
+/// The state of each feature is [`Opaque`], which keeps the build short.
 #[derive(Debug)]
 pub struct Core {
     pub(crate) config: Settings,
     pub(crate) env: Environment,
     pub(crate) authorizer: Arc<dyn Authorizer>,
-    pub(crate) security: Security,
-    pub(crate) tls: Tls,
-    pub(crate) handshake: Arc<Handshake>,
+    pub(crate) security: Opaque<Security>,
+    pub(crate) tls: Opaque<Tls>,
+    pub(crate) handshake: Opaque<Arc<Handshake>>,
     /// The Raft service for other brokers. It serves only the handshake until this broker's Raft
     /// node has started, and all Raft traffic after that.
-    pub(crate) raft: watch::Sender<RaftServer>,
+    pub(crate) raft: Opaque<watch::Sender<RaftServer>>,
     /// The Raft node. It starts before the broker reaches [`Phase::Running`], so it must be stopped
     /// even if startup never completes.
     pub(crate) node: OnceLock<Node>,
@@ -54,28 +57,28 @@ pub struct Core {
     kafka_counters: KafkaCounters,
     fetch_sessions: FetchSessions,
     /// The controller's replacements of brokers that have lost their disks.
-    pub(crate) replacements: Replacements,
+    pub(crate) replacements: Opaque<Replacements>,
     /// The sessions of consumer group members.
-    pub(crate) sessions: Sessions,
+    pub(crate) sessions: Opaque<Sessions>,
     /// The measured lag of consumer groups.
-    pub(crate) lags: Lags,
+    pub(crate) lags: Opaque<Lags>,
     /// The tasks that finish decided transactions.
-    pub(crate) completions: Completions,
+    pub(crate) completions: Opaque<Completions>,
     /// The tasks and counters of queues.
-    pub(crate) queues: QueueRuntime,
+    pub(crate) queues: Opaque<QueueRuntime>,
     /// The sources and the progress of mirrors.
-    pub(crate) mirrors: MirrorRuntime,
+    pub(crate) mirrors: Opaque<MirrorRuntime>,
     /// The tasks and the problems of tiered storage.
-    pub(crate) tiering: TieringRuntime,
+    pub(crate) tiering: Opaque<TieringRuntime>,
     /// The index of records by key and id.
-    pub(crate) index: Index,
+    pub(crate) index: Opaque<Index>,
     /// The tasks that decide conditional and deduplicated appends.
-    pub(crate) gates: Gates,
+    pub(crate) gates: Opaque<Gates>,
     /// The schemas that were parsed recently.
-    pub(crate) schemas: Arc<ParsedSchemas>,
+    pub(crate) schemas: Opaque<Arc<ParsedSchemas>>,
     /// The samples for the console.
-    pub(crate) activity: Activity,
-    pub(crate) clients: Arc<Clients>,
+    pub(crate) activity: Opaque<Activity>,
+    pub(crate) clients: Opaque<Arc<Clients>>,
     /// The memory budget for produced batches that are waiting for an ack.
     pub(crate) in_flight: Arc<Budget>,
     /// The memory budget for batches that were read for consumers but not sent yet.
@@ -91,7 +94,7 @@ pub struct Core {
     pub(crate) decompression_slots: Arc<Semaphore>,
     /// Limits concurrent validations of small compressed batches.
     pub(crate) validation_slots: Arc<Semaphore>,
-    pub(crate) phase: watch::Sender<Phase>,
+    pub(crate) phase: Opaque<watch::Sender<Phase>>,
     /// The identity in the data directory at startup, if it already belonged to a cluster.
     pub(crate) identity: Option<Identity>,
     /// True from the start of a graceful stop, while the broker still serves and transfers
@@ -116,28 +119,30 @@ impl Core {
         let received = config.limits.receive_bytes;
         let validations_max = limits::validations_max(&config);
         Arc::new(Self {
-            mirrors: MirrorRuntime::new(&config.mirror),
-            tiering: TieringRuntime::new(&config.remote),
+            mirrors: Opaque::new(MirrorRuntime::new(&config.mirror)),
+            tiering: Opaque::new(TieringRuntime::new(&config.remote)),
             config,
             env,
             authorizer,
-            security: Security::default(),
-            tls,
-            raft: watch::Sender::new(RaftServer::unformed(Arc::clone(&handshake) as _)),
-            handshake,
+            security: Opaque::default(),
+            tls: Opaque::new(tls),
+            raft: Opaque::new(watch::Sender::new(
+                RaftServer::unformed(Arc::clone(&handshake) as _),
+            )),
+            handshake: Opaque::new(handshake),
             node: OnceLock::new(),
             counters: Counters::default(),
             kafka_counters: KafkaCounters::default(),
-            replacements: Replacements::default(),
-            sessions: Sessions::default(),
-            lags: Lags::default(),
-            completions: Completions::default(),
-            queues: QueueRuntime::default(),
-            index: Index::default(),
-            gates: Gates::default(),
-            schemas: Arc::default(),
-            activity: Activity::default(),
-            clients: Arc::default(),
+            replacements: Opaque::default(),
+            sessions: Opaque::default(),
+            lags: Opaque::default(),
+            completions: Opaque::default(),
+            queues: Opaque::default(),
+            index: Opaque::default(),
+            gates: Opaque::default(),
+            schemas: Opaque::default(),
+            activity: Opaque::default(),
+            clients: Opaque::default(),
             in_flight: Budget::new(in_flight.bytes()),
             fetch_sessions: FetchSessions::new(fetched.bytes()),
             fetched: Budget::new(fetched.bytes()),
@@ -146,7 +151,7 @@ impl Core {
             open_calls_received: Budget::new(limits::OPEN_CALLS_BYTES_MAX),
             decompression_slots: Arc::new(Semaphore::new(limits::DECOMPRESSIONS_MAX)),
             validation_slots: Arc::new(Semaphore::new(validations_max)),
-            phase: watch::Sender::new(Phase::Waiting("the other brokers".into())),
+            phase: Opaque::new(watch::Sender::new(Phase::Waiting("the other brokers".into()))),
             identity,
             stop_requested: AtomicBool::new(false),
             stopping: watch::Sender::new(false),

@@ -6,6 +6,7 @@ use std::sync::{Arc, RwLock};
 
 use tidelog_state::group::{Command, Group, Machine, Outcome as Done};
 use tidelog_state::transaction;
+use tidelog_types::opaque::Opaque;
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{GroupName, LogPosition, RaftGroupId};
 use tokio::sync::watch;
@@ -19,7 +20,7 @@ use crate::replica::handle::replica_methods;
 /// A handle to a coordinator's replica. Clones refer to the same replica.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
-    pub(crate) replica: Replica,
+    pub(crate) replica: Opaque<Replica>,
     pub(crate) machine: Arc<RwLock<Machine>>,
     pub(crate) changes: watch::Receiver<u64>,
     pub(crate) clock: Arc<dyn Clock>,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tidelog_state::metadata::{Command, Machine, Outcome as Changed};
+use tidelog_types::opaque::Opaque;
 use tokio::sync::watch;
 
 use crate::config::Outcome;
@@ -16,7 +17,7 @@ use crate::store::machines::Progress;
 /// A handle to the metadata replica. Clones refer to the same replica.
 #[derive(Clone, Debug)]
 pub struct Metadata {
-    pub(crate) replica: Replica,
+    pub(crate) replica: Opaque<Replica>,
     pub(crate) machine: watch::Receiver<Arc<Machine>>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) clock: Arc<dyn Clock>,

@@ -65,6 +65,8 @@ mod group_name;
 mod ids;
 pub mod key;
 mod names;
+#[doc(hidden)]
+pub mod opaque;
 pub mod partitioner;
 mod positions;
 pub mod queue;

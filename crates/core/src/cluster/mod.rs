@@ -29,6 +29,7 @@ use std::time::Duration;
 use tidelog_proto::v1::{Error, LeaderHint};
 use tidelog_raft::{Leadership, Metadata, Node, PeerStatus};
 use tidelog_state::metadata::{Broker, Machine, Software};
+use tidelog_types::opaque::Opaque;
 use tidelog_types::{BrokerId, ErrorCode, NodeId, PartitionId, RaftGroupId, TopicId};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
@@ -65,18 +66,18 @@ pub(crate) struct Cluster {
     pub(crate) me: NodeId,
     pub(crate) id: String,
     pub(crate) node: Node,
-    pub(crate) metadata: Metadata,
-    pub(crate) view: View,
-    pub(crate) hosted: Hosted,
-    pub(crate) peers: Peers,
-    pub(crate) producer_ids: ProducerIds,
+    pub(crate) metadata: Opaque<Metadata>,
+    pub(crate) view: Opaque<View>,
+    pub(crate) hosted: Opaque<Hosted>,
+    pub(crate) peers: Opaque<Peers>,
+    pub(crate) producer_ids: Opaque<ProducerIds>,
     /// Notified when a replica that was taken offline for repair (quarantined) should be reopened.
     pub(crate) reopen: Notify,
     /// How long each unreachable broker has been down. `None` unless this broker is the controller.
-    pub(crate) down_brokers: watch::Sender<Option<DownBrokers>>,
+    pub(crate) down_brokers: Opaque<watch::Sender<Option<DownBrokers>>>,
     /// When this broker noticed that each unreachable broker was down.
     down_since: watch::Sender<BTreeMap<BrokerId, Instant>>,
-    machine: watch::Receiver<Arc<Machine>>,
+    machine: Opaque<watch::Receiver<Arc<Machine>>>,
     /// True once this broker is stopping.
     stopping: watch::Receiver<bool>,
     /// When this broker began its last successful attempt to catch up with the controller's
@@ -104,15 +105,15 @@ impl Cluster {
             me: identity.node(),
             id: identity.cluster_id.clone(),
             node,
-            machine: metadata.view(),
-            metadata,
-            view,
-            hosted: Hosted::default(),
+            machine: Opaque::new(metadata.view()),
+            metadata: Opaque::new(metadata),
+            view: Opaque::new(view),
+            hosted: Opaque::default(),
             reopen: Notify::new(),
-            down_brokers: watch::Sender::new(None),
+            down_brokers: Opaque::new(watch::Sender::new(None)),
             down_since: watch::Sender::default(),
-            peers,
-            producer_ids: ProducerIds::default(),
+            peers: Opaque::new(peers),
+            producer_ids: Opaque::default(),
             caught_up: Mutex::default(),
             has_caught_up: AtomicBool::new(false),
             software: core.env.software.clone(),
@@ -128,7 +129,7 @@ impl Cluster {
 
     /// Subscribes to metadata changes.
     pub(crate) fn machine_changes(&self) -> watch::Receiver<Arc<Machine>> {
-        self.machine.clone()
+        watch::Receiver::clone(&self.machine)
     }
 
     /// The reason why this broker is not ready, if any.

@@ -34,6 +34,7 @@ use std::time::Duration;
 use futures_util::future::{FutureExt, join_all};
 use tidelog_log::{self as log, CacheBudget, Log, VotesLog};
 use tidelog_remote::Bucket;
+use tidelog_types::opaque::Opaque;
 use tidelog_types::sync::{MutexExt, RwLockExt};
 use tidelog_types::{NodeId, RaftGroupId, Timestamp};
 use tokio::sync::watch;
@@ -69,7 +70,7 @@ use crate::throttle::proposals::ProposalSlots;
 /// A handle to a broker's Raft node. Clones refer to the same node.
 #[derive(Clone, Debug)]
 pub struct Node {
-    shared: Arc<Shared>,
+    shared: Opaque<Arc<Shared>>,
 }
 
 struct Shared {
@@ -200,7 +201,7 @@ impl Node {
             clock_was_skewed: AtomicBool::new(false),
             tasks: Mutex::new(JoinSet::new()),
         });
-        let node = Self { shared: Arc::clone(&shared) };
+        let node = Self { shared: Opaque::new(Arc::clone(&shared)) };
         node.detect_power_loss().await?;
         // Start the tasks last. They keep the node alive, so they would run forever if this function
         // then failed or was cancelled. They are boxed, so that tokio's task code is compiled once
@@ -242,7 +243,7 @@ impl Node {
     /// The gRPC service for the internal listener.
     #[must_use]
     pub fn service(&self, introduce: Arc<dyn Introduce>) -> RaftServer {
-        let Shared { config, run, stopped, .. } = &*self.shared;
+        let Shared { config, run, stopped, .. } = &**self.shared;
         let (cluster_id, groups) = (config.cluster_id.clone(), Arc::clone(&self.shared));
         RaftServer::new(config.node, cluster_id, groups, introduce, *run, stopped.subscribe())
     }

@@ -10,6 +10,7 @@ use openraft::Raft;
 use tidelog_log::{self as log, Log, NewEntry, NewLog};
 use tidelog_remote::RemoteLog;
 use tidelog_state::group;
+use tidelog_types::opaque::Opaque;
 use tidelog_types::sync::RwLockExt;
 use tidelog_types::{LogIndex, NodeId, RaftGroupId, Term};
 use tokio::sync::{mpsc, watch};
@@ -66,7 +67,7 @@ impl Node {
             .await?;
         self.host(&replica, Kind::Metadata, bootstrap);
         let clock = Arc::clone(&self.shared.env.clock);
-        Ok(Metadata { replica, machine: published, progress: applied, clock })
+        Ok(Metadata { replica: Opaque::new(replica), machine: published, progress: applied, clock })
     }
 
     /// Opens a partition's replica, and creates it if this node has none. If it is already open,
@@ -126,7 +127,7 @@ impl Node {
             transactions,
             has_queues,
             writes,
-            replica,
+            replica: Opaque::new(replica),
             appends,
             controls,
             executor: Arc::clone(&self.shared.env.executor),
@@ -177,8 +178,12 @@ impl Node {
         let config = self.commands_log_config();
         let voters = voters.iter().copied().collect();
         let replica = self.open_group(group, config, driven, applied, bootstrap, voters).await?;
-        let coordinator =
-            Coordinator { replica, machine, changes, clock: Arc::clone(&self.shared.env.clock) };
+        let coordinator = Coordinator {
+            replica: Opaque::new(replica),
+            machine,
+            changes,
+            clock: Arc::clone(&self.shared.env.clock),
+        };
         self.host(&coordinator.replica, Kind::Coordinator(coordinator.clone()), bootstrap);
         Ok(coordinator)
     }

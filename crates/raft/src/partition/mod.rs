@@ -28,6 +28,7 @@ use tidelog_log::CacheBudget;
 use tidelog_remote::RemoteLog;
 use tidelog_state::partition::{Command, Transactions, WriteState};
 use tidelog_types::batch::Info;
+use tidelog_types::opaque::Opaque;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{Offset, RaftGroupId, Timestamp, canary};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -55,7 +56,7 @@ pub(crate) const QUEUE_REQUESTS_MAX: usize = 1024;
 /// A handle to a partition's replica. Clones refer to the same replica.
 #[derive(Clone, Debug)]
 pub struct Partition {
-    pub(crate) replica: Replica,
+    pub(crate) replica: Opaque<Replica>,
     pub(crate) appends: mpsc::Sender<Append>,
     /// The queue for requests other than appends, such as advancing the log start offset. It is
     /// separate so that they don't wait behind throttled batches.

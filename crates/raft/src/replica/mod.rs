@@ -37,6 +37,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use openraft::{Raft, RaftMetrics};
 use tidelog_log::Log;
+use tidelog_types::opaque::Opaque;
 use tidelog_types::{NodeId, RaftGroupId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -79,7 +80,7 @@ pub(crate) struct PeerHandles {
 pub(crate) struct Replica {
     pub(crate) group: RaftGroupId,
     pub(crate) me: NodeId,
-    pub(crate) raft: Raft<TypeConfig, Applier>,
+    pub(crate) raft: Opaque<Raft<TypeConfig, Applier>>,
     pub(crate) log: Arc<Log>,
     /// Restricts voting and campaigning while this replica may be missing entries that it once
     /// acked.
@@ -151,7 +152,7 @@ impl Replica {
         let replica = Self {
             group,
             me,
-            raft,
+            raft: Opaque::new(raft),
             log,
             barrier,
             torn_tail_wait: Arc::default(),
