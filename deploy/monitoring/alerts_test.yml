@@ -530,3 +530,17 @@ tests:
             exp_annotations:
               summary: "Mirror old cannot copy all topics, offsets, schemas, users or queues"
               act: "Run tidelog mirror status to see the cause. See docs/mirrors.md."
+  - interval: 1m
+    input_series:
+      - series: 'tidelog_panics_total{job="tidelog",instance="a:8071"}'
+        values: "1x30 2x30"
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TidelogPanic
+        exp_alerts: &panic
+          - exp_labels: {severity: ticket, job: tidelog, instance: "a:8071"}
+            exp_annotations:
+              summary: "A task of broker a:8071 has panicked"
+              act: 'See docs/runbook.md, "A task has panicked".'
+      - {eval_time: 25m, alertname: TidelogPanic, exp_alerts: []}
+      - {eval_time: 35m, alertname: TidelogPanic, exp_alerts: *panic}

@@ -151,6 +151,7 @@ pub use security::{Authenticator, ScramExchange, Transport};
 pub use session::Session;
 pub use startup_error::FormationError;
 pub use startup_error::{RunError, StartError};
+pub use tasks::report_panics;
 pub use tidelog_proto::v1::Error;
 pub use tidelog_raft::BoxedIo;
 pub use tidelog_state::metadata::Software;

@@ -15,6 +15,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt};
 
 pub use escape::escape_controls;
+pub use tidelog_core::report_panics;
 
 use tidelog_core::config::{LogConfig, LogFormat, LogLevel};
 use tidelog_core::{LogFilter, WithTopicNames};
@@ -26,7 +27,8 @@ use tidelog_core::{LogFilter, WithTopicNames};
 const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off,\
     openraft::raft::stream_append=off,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,sled=warn";
 
-/// Installs the global logger, which writes to stderr. Returns a handle that changes its filter.
+/// Installs the global logger, which writes to stderr, and calls [`report_panics`]. Returns a handle
+/// that changes the log filter.
 ///
 /// # Errors
 /// When the process already has a logger.
@@ -43,6 +45,7 @@ pub fn install(config: &LogConfig) -> Result<Arc<dyn LogFilter>, String> {
         .with(lines)
         .try_init()
         .map_err(|err| err.to_string())?;
+    report_panics();
     Ok(Arc::new(Handle(handle)))
 }
 

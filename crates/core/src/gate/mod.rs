@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use self::turn::Turn;
 use self::unstable_ids::UnstableIds;
 use crate::cluster::Cluster;
-use crate::tasks::Tasks;
+use crate::tasks::Mailboxes;
 use crate::{Core, Error};
 
 /// How long an unused gate keeps running.
@@ -37,7 +37,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const REDO_PAUSE: Duration = Duration::from_millis(2);
 
 /// The gates of a broker.
-pub(crate) type Gates = Tasks<RaftGroupId, Box<dyn Job>>;
+pub(crate) type Gates = Mailboxes<RaftGroupId, Box<dyn Job>>;
 
 /// One result for each request of a batch.
 pub(crate) type Decided<T> = Vec<Result<T, Error>>;
@@ -65,7 +65,7 @@ pub(crate) async fn submit<R: Request>(
     group: RaftGroupId,
     request: R,
 ) -> Result<R::Response, Error> {
-    let mailbox = core.gates.get_or_spawn(group, |jobs| {
+    let mailbox = core.gates.mailbox(group, |jobs| {
         let gate = Gate {
             core: Arc::clone(core),
             cluster: Arc::clone(cluster),

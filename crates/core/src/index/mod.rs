@@ -49,7 +49,7 @@ use self::store::Store;
 pub(crate) use self::sweep::Removed;
 use crate::cluster::Cluster;
 use crate::partition::LogReader;
-use crate::tasks::Tasks;
+use crate::tasks::Mailboxes;
 use crate::{Core, Error, MemoryMap, limits};
 
 /// How long a lookup waits for the index to catch up with the log.
@@ -73,14 +73,14 @@ const BACKGROUND_STEPS_MAX: usize = 2;
 #[derive(Debug)]
 pub(crate) struct Index {
     store: Store,
-    indexers: Tasks<RaftGroupId, Lookup>,
+    indexers: Mailboxes<RaftGroupId, Lookup>,
     background_steps: Arc<Semaphore>,
 }
 
 impl Default for Index {
     fn default() -> Self {
         let background_steps = Arc::new(Semaphore::new(BACKGROUND_STEPS_MAX));
-        Self { store: Store::default(), indexers: Tasks::default(), background_steps }
+        Self { store: Store::default(), indexers: Mailboxes::default(), background_steps }
     }
 }
 
@@ -214,7 +214,7 @@ pub(crate) async fn close(core: &Core) {
 
 fn indexer(core: &Arc<Core>, cluster: &Arc<Cluster>, group: RaftGroupId) -> mpsc::Sender<Lookup> {
     let run = |lookups| indexer::run(Arc::clone(core), Arc::clone(cluster), group, lookups);
-    core.index.indexers.get_or_spawn(group, run)
+    core.index.indexers.mailbox(group, run)
 }
 
 /// What is indexed of a topic, if anything. Ids are kept for the longest window.

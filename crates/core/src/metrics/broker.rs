@@ -34,6 +34,7 @@ pub(super) fn show(page: &mut Page, core: &Core) {
     let software = &core.env.software;
     page.many(&m::BUILD_INFO, [([software.version(), software.commit()], 1)]);
     page.one(&m::READY, u8::from(core.not_ready().is_none()));
+    page.one(&m::PANICS, crate::tasks::panics());
     page.one(&m::CALLS, c.calls.value());
     page.one(&m::RECEIVE_BYTES, core.receive_budget().used());
     let replicas = core.running().map_or(0, |cluster| cluster.hosted.all().len() as u64);

@@ -180,6 +180,7 @@ families! {
     "Broker" {
         BUILD_INFO: Gauge "tidelog_build_info" ["version", "commit"], "Always 1. The labels identify the running build.";
         READY: Gauge "tidelog_ready" [], "1 if the broker is ready to serve clients.";
+        PANICS: Counter "tidelog_panics_total" [], "Panics in the broker process. Each is a bug, and the log has its location.";
         BROKERS_KNOWN: Gauge "tidelog_brokers_known" [], "Brokers in the cluster.";
         BROKERS_ALIVE: Gauge "tidelog_brokers_alive" [], "Brokers that this broker can reach, including itself.";
         CALLS: Gauge "tidelog_calls" [], "In-flight client calls, including streams. Limited by limits.calls.";

@@ -51,13 +51,13 @@ pub use self::relay::receive::ReceiveOptions;
 use crate::Error;
 use crate::counters::{Counter, Gauge};
 pub use crate::partition::headers::{header, set_header, text_header};
-use crate::tasks::Tasks;
+use crate::tasks::Mailboxes;
 
 /// The queue state of one broker.
 #[derive(Debug, Default)]
 pub(crate) struct QueueRuntime {
-    dispatchers: Tasks<RaftGroupId, leader::Job>,
-    publishers: Tasks<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
+    dispatchers: Mailboxes<RaftGroupId, leader::Job>,
+    publishers: Mailboxes<(QueueId, RaftGroupId), relay::publisher::Outgoing>,
     /// The connections that may own exclusive queues.
     owners: Mutex<BTreeSet<u64>>,
     pub(crate) progress: leader::ProgressBoard,

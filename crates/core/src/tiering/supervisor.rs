@@ -8,7 +8,6 @@ use futures_util::FutureExt;
 use tidelog_state::metadata::Machine;
 use tidelog_types::sync::MutexExt;
 use tidelog_types::{FeatureLevel, RaftGroupId};
-use tokio::task::{AbortHandle, JoinSet};
 
 use super::store::Context;
 use super::worker::Worker;
@@ -16,6 +15,7 @@ use super::{deleted, health, restore, snapshots};
 use crate::Core;
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
+use crate::tasks::{Handle, Tasks};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -48,29 +48,24 @@ pub(super) fn is_tiered(machine: &Machine, replica: &Replica) -> bool {
     })
 }
 
+impl Handle for Arc<Replica> {}
+
 async fn keep_workers(cx: &Context) {
-    let mut tasks = JoinSet::new();
-    let mut running = BTreeMap::<RaftGroupId, (Arc<Replica>, AbortHandle)>::new();
+    let tasks = Tasks::<RaftGroupId, Arc<Replica>>::default();
     loop {
         let machine = cx.cluster.machine();
         let tiered =
             cx.cluster.hosted.all().into_iter().filter(|replica| is_tiered(&machine, replica));
-        let mut wanted = BTreeMap::from_iter(tiered.map(|replica| (replica.group, replica)));
-        while tasks.try_join_next().is_some() {}
-        running.retain(|group, (replica, task)| {
-            let is_kept = !task.is_finished()
-                && wanted.get(group).is_some_and(|wanted| Arc::ptr_eq(wanted, replica));
-            if is_kept {
-                wanted.remove(group);
-            } else {
-                task.abort();
-                cx.core.tiering.workers.locked().remove(group);
-            }
-            is_kept
+        let wanted = BTreeMap::from_iter(tiered.map(|replica| (replica.group, replica)));
+        tasks.abort_unless(|group, replica| {
+            wanted.get(group).is_some_and(|wanted| Arc::ptr_eq(wanted, replica))
         });
+        cx.core.tiering.workers.locked().retain(|group, _| tasks.contains(group));
         for (group, replica) in wanted {
-            let partition = replica.partition().expect("a tiered replica is open").clone();
-            running.insert(group, (replica, tasks.spawn(Worker::start(cx.clone(), partition))));
+            tasks.get_or_spawn(&group, || {
+                let partition = replica.partition().expect("a tiered replica is open").clone();
+                (replica, Worker::start(cx.clone(), partition))
+            });
         }
         drop(machine);
         health::track_outage(&cx.core, &cx.cluster);

@@ -272,6 +272,13 @@ spec:
           annotations:
             summary: "Broker {{ $labels.instance }} keeps closing Kafka connections after bad requests"
             act: 'Its log names the client and the reason. See docs/runbook.md, "A Kafka client cannot connect".'
+        - alert: TidelogPanic
+          # The second term covers a panic before a broker's first scrape.
+          expr: increase(tidelog_panics_total[15m]) > 0 or (tidelog_panics_total > 0 unless tidelog_panics_total offset 15m)
+          labels: {severity: ticket}
+          annotations:
+            summary: "A task of broker {{ $labels.instance }} has panicked"
+            act: 'See docs/runbook.md, "A task has panicked".'
         - alert: TidelogFileDescriptors
           expr: process_open_fds{job="tidelog"} > 0.8 * process_max_fds{job="tidelog"}
           for: 5m

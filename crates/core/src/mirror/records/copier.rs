@@ -75,7 +75,8 @@ pub(in crate::mirror) async fn copy(core: Arc<Core>, cluster: Arc<Cluster>, name
             }
             Some(done) = copier.tasks.join_next() => match done {
                 Ok(done) => copier.take(done),
-                // The supervisor starts a new task.
+                // The task's cursors are lost, so the supervisor must start a new copier.
+                Err(err) if err.is_panic() => std::panic::resume_unwind(err.into_panic()),
                 Err(_) => return,
             },
         }

@@ -138,8 +138,7 @@ pub(crate) async fn supervise(core: Arc<Core>, cluster: Arc<Cluster>) {
                 cx.dispatcher();
             }
         }
-        core.queues.dispatchers.retain(|_| true);
-        core.queues.publishers.retain(|(queue, _)| queues.get(*queue).is_some());
+        core.queues.publishers.close_unless(|(queue, _)| queues.get(*queue).is_some());
         if let Ok(Err(_)) = timeout(SUPERVISION_INTERVAL, metadata.changed()).await {
             return;
         }
@@ -154,6 +153,6 @@ impl Context {
 
     fn dispatcher(&self) -> mpsc::Sender<Job> {
         let run = |jobs| dispatcher::run(self.clone(), jobs);
-        self.core.queues.dispatchers.get_or_spawn(self.partition.group(), run)
+        self.core.queues.dispatchers.mailbox(self.partition.group(), run)
     }
 }

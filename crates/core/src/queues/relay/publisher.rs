@@ -80,7 +80,7 @@ pub(crate) async fn publish(
         partition,
     };
     let key = (queue.id, target.group());
-    let mailbox = core.queues.publishers.get_or_spawn(key, |records| run(target, records));
+    let mailbox = core.queues.publishers.mailbox(key, |records| run(target, records));
     let ((reply, result), deadline) = (oneshot::channel(), Instant::now() + limits::QUEUE_TIMEOUT);
     // If the task has ended, this drops `reply`.
     drop(mailbox.send(Outgoing { record, deadline, reply }).await);

@@ -1,17 +1,15 @@
 //! The tasks that finish decided transactions: each sends the markers, and then records that it has.
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use tidelog_state::transaction::{Command, Phase, Transaction};
-use tidelog_types::sync::MutexExt;
 use tidelog_types::{TransactionalId, canary};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::LocalTransaction;
 use super::markers::send_markers;
+use crate::tasks::{Handle, Tasks};
 
 /// The first and the longest delay before markers are sent again.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
@@ -19,7 +17,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// The running tasks, at most one per transactional id. A task outlives the request that started it.
 #[derive(Debug, Default)]
-pub(crate) struct Completions(Mutex<BTreeMap<TransactionalId, Completion>>);
+pub(crate) struct Completions(Tasks<TransactionalId, Completion>);
 
 /// A handle to a task, whose channel closes when it ends.
 #[derive(Clone, Debug)]
@@ -33,21 +31,24 @@ impl Completion {
     }
 }
 
+impl Handle for Completion {
+    fn is_closed(&self) -> bool {
+        self.0.has_changed().is_err()
+    }
+}
+
 impl Completions {
     /// Starts the task for a transactional id, unless it is running.
     pub(super) fn start(&self, transaction: &LocalTransaction) -> Completion {
-        let mut tasks = self.0.locked();
-        let spawn = || {
+        self.0.get_or_spawn(&transaction.id, || {
             let (running, completion) = watch::channel(());
             let transaction = transaction.clone();
-            tokio::spawn(async move {
+            let run = async move {
                 complete(&transaction).await;
-                transaction.core.completions.0.locked().remove(&transaction.id);
                 drop(running);
-            });
-            Completion(completion)
-        };
-        tasks.entry(transaction.id.clone()).or_insert_with(spawn).clone()
+            };
+            (Completion(completion), Box::pin(run))
+        })
     }
 }
 
