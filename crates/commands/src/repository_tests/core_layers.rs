@@ -60,7 +60,7 @@ const LAYERS: &[&[&str]] = &[
 const SHARED: [&str; 2] = ["Core", "Error"];
 
 /// The methods of `tidelog_raft::Partition` that read its log or propose records.
-const LOG_ACCESS: [&str; 13] = [
+const LOG_ACCESS: [&str; 14] = [
     ".read_remote(",
     ".read_shared(",
     ".read_throttled(",
@@ -72,6 +72,7 @@ const LOG_ACCESS: [&str; 13] = [
     "partition.produce(",
     "partition.enqueue(",
     ".enqueue_at(",
+    ".enqueue_mirrored(",
     ".enqueue_transactional(",
     ".append_marker(",
 ];
@@ -176,14 +177,24 @@ fn only_the_partition_layer_reads_the_log_or_proposes_records() {
     assert_eq!(files, [""; 0]);
 }
 
-/// A file that looks up a leader and also pauses has its own retry loop.
+/// A file that looks up a leader and also pauses has its own retry loop. `send_markers` looks up
+/// leaders for its caller.
 #[test]
 fn only_one_loop_retries_at_a_leader() {
     let pausing = files_with(&["sleep(", "sleep_until(", "Backoff"]);
-    let mut files = files_with(&["leader_of(", "live_leader("]);
+    let mut files = files_with(&["leader_of(", "live_leader(", "send_markers("]);
     files.retain(|path| pausing.contains(path));
-    // The other two only measure: lag at an interval, and health a second time before it fails.
-    assert_eq!(files, ["cluster/route.rs", "groups/coordinator/lag.rs", "operations/health.rs"]);
+    // Lag is measured at an interval, and health a second time before it fails. Markers go to many
+    // leaders at once, and have no deadline.
+    assert_eq!(
+        files,
+        [
+            "cluster/route.rs",
+            "groups/coordinator/lag.rs",
+            "operations/health.rs",
+            "transactions/coordinator/completion.rs"
+        ]
+    );
 }
 
 #[test]

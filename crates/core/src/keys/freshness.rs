@@ -9,13 +9,14 @@ use tidelog_proto::v1::{
 use tidelog_types::key::Token;
 use tidelog_types::user::QuotaKey;
 use tidelog_types::{ErrorCode, Offset, RaftGroupId};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::route::Call;
 use super::view::View;
 use crate::auth::{Operation, Resource};
 use crate::cluster::forward::Rpc;
 use crate::cluster::route::Repeat;
+use crate::limits::Backoff;
 use crate::partition::Need;
 use crate::partition::led_partition;
 use crate::partition::{fresh_view, serving};
@@ -105,7 +106,8 @@ async fn wait(
 ) -> Result<(), Error> {
     session.authorize(Operation::Describe, Resource::Group(group))?;
     let _permit = session.admit(Class::GroupWait)?;
-    let (mut wanted, mut pause) = (named(session, token).await?, POLL_MIN);
+    let mut wanted = named(session, token).await?;
+    let mut backoff = Backoff::between(POLL_MIN, POLL_MAX);
     while let Some((first, end)) = wanted.first().cloned() {
         let partitions = wanted.iter().map(|(partition, _)| partition.clone()).collect();
         let request = FetchOffsetsRequest { group_id: group.to_owned(), partitions };
@@ -125,7 +127,7 @@ async fn wait(
         }
         if wanted.is_empty() {
             break;
-        } else if Instant::now() + pause >= deadline || session.core.is_stopping() {
+        } else if session.core.is_stopping() || !backoff.wait(deadline).await {
             let TopicPartition { topic, partition } = first;
             let message = format!(
                 "timed out waiting for group {group} to commit offset {end} of {topic}/{partition}: \
@@ -133,8 +135,6 @@ async fn wait(
             );
             return Err(Error::new(ErrorCode::RequestTimedOut, message).with_maybe_written(false));
         }
-        sleep(pause).await;
-        pause = (pause * 3 / 2).min(POLL_MAX);
     }
     Ok(())
 }

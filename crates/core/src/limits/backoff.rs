@@ -12,16 +12,33 @@ const DELAY_MAX: Duration = Duration::from_millis(32);
 ///
 /// Several budgets, queues and rate limits can reject a request. Retrying works for all of them,
 /// and the code that frees capacity does not have to wake any waiting request.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Backoff {
     delay: Duration,
+    delay_max: Duration,
+}
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self::between(DELAY_MIN, DELAY_MAX)
+    }
 }
 
 impl Backoff {
+    /// Starts at `delay`, and doubles it up to `delay_max`.
+    pub(crate) const fn between(delay: Duration, delay_max: Duration) -> Self {
+        Self { delay, delay_max }
+    }
+
+    /// Returns the delay before the next attempt.
+    pub(crate) fn next_delay(&mut self) -> Duration {
+        let doubled = (self.delay * 2).min(self.delay_max);
+        std::mem::replace(&mut self.delay, doubled)
+    }
+
     /// Waits before the next attempt. Returns `false` at once if `deadline` would pass first.
     pub async fn wait(&mut self, deadline: Instant) -> bool {
-        self.delay = (self.delay * 2).clamp(DELAY_MIN, DELAY_MAX);
-        let until = Instant::now() + self.delay;
+        let until = Instant::now() + self.next_delay();
         if until >= deadline {
             return false;
         }

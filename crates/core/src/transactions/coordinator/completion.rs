@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::LocalTransaction;
 use super::markers::send_markers;
+use crate::limits::Backoff;
 use crate::tasks::{Handle, Tasks};
 
 /// The first and the longest delay before markers are sent again.
@@ -64,7 +65,7 @@ async fn complete(transaction: &LocalTransaction) {
         unmarked.pop();
     }
     let command = Command::Complete { id: transaction.id.clone(), number };
-    let mut delay = RETRY_DELAY_MIN;
+    let mut backoff = Backoff::between(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     while transaction.is_leader() {
         unmarked = send_markers(&transaction.led.cluster, marker, unmarked).await;
         if unmarked.is_empty() && transaction.propose(&command).await.is_ok() {
@@ -74,7 +75,6 @@ async fn complete(transaction: &LocalTransaction) {
                 false => counters.transactions_aborted.add(1),
             };
         }
-        sleep(delay).await;
-        delay = (delay * 2).min(RETRY_DELAY_MAX);
+        sleep(backoff.next_delay()).await;
     }
 }
