@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::join;
 use tidelog_proto::v1::ReportActivityRequest;
 use tidelog_types::sync::MutexExt;
 use tokio::time::{MissedTickBehavior, interval};
@@ -52,20 +52,17 @@ pub(crate) async fn record(core: Arc<Core>, cluster: Arc<Cluster>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let (core, cluster) = (&core, &cluster);
-        let ask = |broker| async move {
-            let report = match broker == cluster.me.broker {
-                true => report::of(core, cluster).await,
-                false => {
-                    cluster.forward(broker, &ReportActivityRequest {}, REPORT_TIMEOUT).await.ok()?
-                }
-            };
-            Some((broker.0, report))
-        };
         // The brokers read their counters now, however long the slowest takes to respond.
         let (now, instant) = (core.now(), tokio::time::Instant::now());
-        let reports = join_all(cluster.live_brokers().into_iter().map(ask)).await;
-        core.activity.0.locked().add(now, instant, reports.into_iter().flatten().collect());
+        let others =
+            cluster.ask_all(cluster.live_brokers(), &ReportActivityRequest {}, REPORT_TIMEOUT);
+        let (others, own) = join(others, report::of(&core, &cluster)).await;
+        let reports = others.responses.into_iter().chain([(cluster.me.broker, own)]);
+        core.activity.0.locked().add(
+            now,
+            instant,
+            reports.map(|(broker, report)| (broker.0, report)).collect(),
+        );
     }
 }
 

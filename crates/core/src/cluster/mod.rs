@@ -8,6 +8,7 @@
 //! | `hosted` | the replicas on this broker |
 //! | `route` | calls the leader of a Raft group, and retries |
 //! | `forward`, `connections` | send one request to another broker |
+//! | `survey` | sends one request to all brokers |
 //! | `connectivity`, `down_brokers` | track the brokers that are down |
 
 pub(crate) mod connections;
@@ -19,6 +20,7 @@ pub(crate) mod log_names;
 pub(crate) mod producer_ids;
 pub(crate) mod propose;
 pub(crate) mod route;
+mod survey;
 pub(crate) mod view;
 
 use std::collections::{BTreeMap, BTreeSet};

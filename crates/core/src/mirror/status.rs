@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use prost::Message;
 use tidelog_proto::v1::{self, MirrorPartition, MirrorTopic, ReportMirrorRequest};
 use tidelog_raft::Partition;
 use tidelog_state::metadata::{Machine, Topic};
 use tidelog_state::partition::WriteMode;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{BrokerId, Offset, PartitionId, RaftGroupId, TopicId};
+use tidelog_types::{Offset, PartitionId, RaftGroupId, TopicId};
 use tokio::time::{Instant, sleep};
 
 use crate::Core;
@@ -62,16 +61,14 @@ pub(super) async fn survey(
         name: name.to_owned(),
         topic_ids: topics.iter().map(TopicId::to_string).collect(),
     };
-    let ask = |broker: BrokerId| async move {
-        if broker == cluster.me.broker {
-            return Some(local(core, cluster, name, topics));
-        }
-        v1::Mirror::decode(cluster.forward(broker, request, REPORT_TIMEOUT).await.ok()?.mirror).ok()
-    };
-    let mut mirror = v1::Mirror { name: name.to_owned(), ..Default::default() };
+    let own = local(core, cluster, name, topics);
+    let replies = cluster.ask_all(cluster.live_brokers(), request, REPORT_TIMEOUT).await;
+    let mut mirror =
+        v1::Mirror { name: name.to_owned(), problems: replies.problems(), ..Default::default() };
     let mut reported = vec![Vec::new(); topics.len()];
-    for report in join_all(cluster.live_brokers().into_iter().map(ask)).await.into_iter().flatten()
-    {
+    let others =
+        replies.responses.into_values().flat_map(|response| v1::Mirror::decode(response.mirror));
+    for report in others.chain([own]) {
         mirror.problems.extend(report.problems);
         mirror.notes.extend(report.notes);
         mirror.offsets_age_ms = mirror.offsets_age_ms.or(report.offsets_age_ms);

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tidelog_proto::v1::{
-    DescribeReplicasRequest, Error, HostedReplica, PlannedLoad, PlannedMove,
-    RebalancePartitionsRequest, RebalancePartitionsResponse,
+    DescribeReplicasRequest, Error, PlannedLoad, PlannedMove, RebalancePartitionsRequest,
+    RebalancePartitionsResponse,
 };
 use tidelog_state::metadata::{Command, Load, Machine, PartitionMove, PlanInputs, rebalance};
 use tidelog_types::{BrokerId, PartitionId, RaftGroupId};
@@ -89,8 +88,12 @@ fn planned_load(id: BrokerId, (before, after): &(Load, Load)) -> PlannedLoad {
 
 /// The log size of each partition, taken from its largest replica.
 pub(crate) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
-    let others = cluster.live_brokers().into_iter().filter(|id| *id != cluster.me.broker);
-    let reported = join_all(others.map(|other| remote_replicas(cluster, other))).await;
+    let replies = cluster
+        .ask_all(cluster.live_brokers(), &DescribeReplicasRequest {}, RESPONSE_TIMEOUT)
+        .await;
+    for (broker, err) in &replies.silent {
+        warn!(%broker, %err, "cannot get replica sizes from a broker");
+    }
     let mut bytes = Bytes::new();
     let mut take = |group: RaftGroupId, size: u64| {
         let most = bytes.entry(group).or_default();
@@ -98,18 +101,10 @@ pub(crate) async fn bytes_of_partitions(cluster: &Cluster) -> Bytes {
     };
     cluster.hosted.all().iter().for_each(|replica| take(replica.group, replica.log_bytes()));
     let machine = cluster.machine();
-    for replica in reported.into_iter().flatten() {
+    for replica in replies.responses.into_values().flat_map(|response| response.replicas) {
         if let Some(topic) = machine.topic_by_name(&replica.topic) {
             take(RaftGroupId::new(topic.id, PartitionId(replica.partition)), replica.log_bytes);
         }
     }
     bytes
-}
-
-async fn remote_replicas(cluster: &Cluster, other: BrokerId) -> Vec<HostedReplica> {
-    let response = cluster.forward(other, &DescribeReplicasRequest {}, RESPONSE_TIMEOUT).await;
-    response.map(|response| response.replicas).unwrap_or_else(|err| {
-        warn!(broker = %other, %err, "cannot get replica sizes from a broker");
-        Vec::new()
-    })
 }

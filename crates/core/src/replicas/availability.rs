@@ -8,14 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use tidelog_proto::v1::{
     AwaitedBroker, ReportAvailabilityRequest, ReportAvailabilityResponse, TornTailWait,
 };
 use tidelog_raft::RaftStatus;
 use tidelog_types::{BrokerId, RaftGroupId};
 use tokio::task::yield_now;
-use tracing::debug;
 
 use crate::cluster::Cluster;
 use crate::cluster::hosted::Replica;
@@ -52,15 +50,13 @@ impl Availability {
     /// Collects the reports of all live brokers.
     pub(crate) async fn survey(core: &Core, cluster: &Cluster) -> Self {
         let mut availability = Self::local(core, cluster).await;
-        let ask = async |broker: BrokerId| {
-            (broker, cluster.forward(broker, &ReportAvailabilityRequest {}, RESPONSE_TIMEOUT).await)
-        };
-        for (broker, response) in join_all(availability.unknown.clone().into_iter().map(ask)).await
-        {
-            match response {
-                Ok(report) => availability.add(broker, report),
-                Err(err) => debug!(%broker, %err, "cannot ask a broker which partitions it serves"),
-            }
+        let replies = cluster.ask_all(
+            availability.unknown.clone(),
+            &ReportAvailabilityRequest {},
+            RESPONSE_TIMEOUT,
+        );
+        for (broker, report) in replies.await.responses {
+            availability.add(broker, report);
         }
         availability
     }

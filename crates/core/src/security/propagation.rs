@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tidelog_proto::v1::AwaitMetadataRequest;
-use tidelog_types::BrokerId;
 
 use crate::Core;
 use crate::cluster::Cluster;
@@ -18,12 +16,9 @@ pub(crate) async fn confirm(core: &Core, cluster: &Cluster) -> Vec<u32> {
     core.security.update(cluster);
     let (machine, dead) = (cluster.machine(), &cluster.dead_brokers());
     let request = &AwaitMetadataRequest { index: machine.applied().unwrap_or_default().index.0 };
-    let unconfirmed = async |id: BrokerId| {
-        let failed =
-            dead.contains(&id) || cluster.forward(id, request, CONFIRM_TIMEOUT).await.is_err();
-        failed.then_some(id.0)
-    };
-    let others: Vec<_> =
-        machine.brokers().map(|it| it.id).filter(|id| *id != cluster.me.broker).collect();
-    join_all(others.into_iter().map(unconfirmed)).await.into_iter().flatten().collect()
+    let alive =
+        Vec::from_iter(machine.brokers().map(|broker| broker.id).filter(|id| !dead.contains(id)));
+    let silent = cluster.ask_all(alive, request, CONFIRM_TIMEOUT).await.silent;
+    let brokers = machine.brokers().map(|broker| broker.id);
+    brokers.filter(|id| dead.contains(id) || silent.contains_key(id)).map(|id| id.0).collect()
 }

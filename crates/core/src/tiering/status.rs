@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use prost::Message;
 use tidelog_proto::v1::{
     RemotePartition, RemoteReplica, ReportRemoteRequest, ReportRemoteResponse,
@@ -94,18 +94,10 @@ pub(super) fn survey<'a>(
     async move {
         let request =
             &ReportRemoteRequest { topic_ids: topics.iter().map(TopicId::to_string).collect() };
-        let ask = |broker: BrokerId| async move {
-            let response = if broker == cluster.me.broker {
-                local(core, cluster, topics)
-            } else {
-                cluster.forward(broker, request, REPORT_TIMEOUT).await.ok()?
-            };
-            Some((broker, response))
-        };
-        let mut survey = Survey::default();
-        for (broker, response) in
-            join_all(cluster.live_brokers().into_iter().map(ask)).await.into_iter().flatten()
-        {
+        let mut replies = cluster.ask_all(cluster.live_brokers(), request, REPORT_TIMEOUT).await;
+        replies.responses.insert(cluster.me.broker, local(core, cluster, topics));
+        let mut survey = Survey { problems: replies.problems(), ..Survey::default() };
+        for (broker, response) in replies.responses {
             survey.add(broker, topics, response);
         }
         survey
