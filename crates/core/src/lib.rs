@@ -110,6 +110,7 @@ mod metrics;
 mod mirror;
 mod network;
 mod operations;
+mod outbound;
 mod partition;
 mod peer;
 mod produce;

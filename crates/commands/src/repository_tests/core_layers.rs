@@ -10,6 +10,7 @@ const LAYERS: &[&[&str]] = &[
     &["endpoint"],
     &["config", "limits"],
     &["network"],
+    &["outbound"],
     &["request"],
     &["counters"],
     &["tasks"],

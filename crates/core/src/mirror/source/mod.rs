@@ -22,12 +22,12 @@ use tidelog_types::batch::Origin;
 use tidelog_types::sync::MutexExt;
 
 pub(super) use self::connection::Connection;
-use self::dialer::Dialer;
 pub(super) use self::fetch::{Bound, Fetched, Wanted, fetch, list_offsets};
 use self::file::SourceFile;
 pub(super) use self::layout::{Layout, Located};
 pub(super) use self::native::Native;
 pub(super) use self::registry::{Registry, encode_segment};
+use crate::outbound::Dialer;
 use crate::request::task_failed;
 use crate::{Core, Error};
 
@@ -65,7 +65,7 @@ impl Source {
                 return Ok(known);
             }
             Ok(Arc::new(Self {
-                dialer: Dialer::new(&connector, file.tls.as_ref(), &[])?,
+                dialer: dialer::load(&connector, file.tls.as_ref(), &[])?,
                 native: Native::new(&connector, &file)?,
                 file,
                 idle: Mutex::default(),

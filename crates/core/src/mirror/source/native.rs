@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidelog_raft::Connector;
 use tidelog_tls::ALPN_GRPC;
 
-use super::dialer::Dialer;
+use super::dialer;
 use super::failed;
 use super::file::SourceFile;
 use crate::Error;
@@ -34,7 +34,7 @@ impl Native {
     ) -> Result<Option<Self>, String> {
         let Some(section) = &file.tidelog else { return Ok(None) };
         let mut connections =
-            Peers::new(Arc::new(Dialer::new(plain, file.tls.as_ref(), &[ALPN_GRPC])?));
+            Peers::new(Arc::new(dialer::load(plain, file.tls.as_ref(), &[ALPN_GRPC])?));
         if let Some(sasl) = &file.sasl {
             // SCRAM keeps a password off the network, but gRPC sends it.
             let is_local = |address: &String| {
