@@ -1,7 +1,9 @@
 //! Deletes the local segments that the object store has. Each replica decides by itself.
 
+use std::ops::Range;
 use std::time::Duration;
 
+use tidelog_state::archive::Archive;
 use tidelog_state::metadata::{TierMode, TierPolicy};
 use tidelog_types::{Offset, canary};
 
@@ -18,6 +20,27 @@ pub(super) enum Scope {
     All,
 }
 
+/// The offsets below which each rule lets a replica evict.
+#[derive(Clone, Copy, Debug, Default)]
+struct Limits {
+    /// The end of the segments beyond `local.retention.*`.
+    retention: Offset,
+    /// The end of the segments before the deduplication windows of protected queues.
+    deduplication: Option<Offset>,
+    /// The first unfinished record of a protected queue.
+    unfinished: Option<Offset>,
+    /// The end of the damaged segments. Only the store can serve those, so no queue keeps them local.
+    damaged: Offset,
+}
+
+impl Limits {
+    /// The offset below which segments are due, which is at most `evictable_end`.
+    fn end(self, evictable_end: Offset) -> Offset {
+        let needed = self.deduplication.into_iter().chain(self.unfinished);
+        needed.fold(self.retention, Offset::min).max(self.damaged).min(evictable_end)
+    }
+}
+
 impl Worker {
     pub(super) async fn evict(&self, scope: Scope) -> Result<(), StoreError> {
         let archive = self.partition.archive();
@@ -31,34 +54,43 @@ impl Worker {
         {
             return Ok(());
         }
-        let wanted = match scope {
-            Scope::Due => self.due(policy).await?.max(self.partition.damaged_to()),
+        let end = self.partition.segment_start(match scope {
+            Scope::Due => self.limits(policy).await?.end(allowed),
             Scope::All => allowed,
-        };
-        let end = self.partition.segment_start(wanted.min(allowed));
+        });
         if end > start {
-            // This broker must see the objects itself: its credentials or its mount may differ from the
-            // leader's.
-            self.cx.confirm_store().await?;
-            let rows = self.remote().rows_in(&archive, start..end).await?;
-            concurrently(
-                rows.into_iter().map(|row| self.cx.bucket.check_size(self.group().partition, row)),
-            )
-            .await?;
+            self.confirm_objects(&archive, start..end).await?;
             self.partition.evict(&archive, end).await;
         }
         Ok(())
     }
 
-    /// The end of the segments beyond the local limits. The unfinished records and the deduplication
-    /// window of a protected queue stay local.
-    async fn due(&self, policy: TierPolicy) -> Result<Offset, StoreError> {
+    /// Checks that the store has `offsets`. This broker must see the objects itself: its credentials
+    /// or its mount may differ from the leader's.
+    async fn confirm_objects(
+        &self,
+        archive: &Archive,
+        offsets: Range<Offset>,
+    ) -> Result<(), StoreError> {
+        self.cx.confirm_store().await?;
+        let rows = self.remote().rows_in(archive, offsets.clone()).await?;
+        if !canary!(EvictsBeforeUpload) {
+            assert!(offsets.end <= archive.extent.end, "evicted offsets are in the manifest");
+            let retained = offsets.start.max(archive.extent.start)..offsets.end;
+            // The rows come from the store, so a hole among them is an error and not a panic.
+            if let Some(offset) =
+                first_missing(retained, rows.iter().map(|row| row.extent.start..row.extent.end))
+            {
+                return Err(failed(format_args!("cannot evict offset {offset}: no object has it")));
+            }
+        }
+        let checks =
+            rows.into_iter().map(|row| self.cx.bucket.check_size(self.group().partition, row));
+        concurrently(checks).await.map(drop)
+    }
+
+    async fn limits(&self, policy: TierPolicy) -> Result<Limits, StoreError> {
         let now = self.cx.core.now();
-        let mut end = self.partition.segments_beyond(
-            now,
-            policy.local_retention,
-            policy.local_retention_bytes,
-        );
         let window_ms = self
             .cx
             .cluster
@@ -66,19 +98,73 @@ impl Worker {
             .protected_queues(self.group().topic)
             .filter_map(|queue| queue.settings.dedup_window_ms)
             .max();
-        if let Some(ms) = window_ms {
-            end =
-                end.min(self.partition.segments_beyond(now, Some(Duration::from_millis(ms)), None));
+        let beyond = |age, bytes| self.partition.segments_beyond(now, age, bytes);
+        let mut limits = Limits {
+            retention: beyond(policy.local_retention, policy.local_retention_bytes),
+            deduplication: window_ms.map(|ms| beyond(Some(Duration::from_millis(ms)), None)),
+            unfinished: None,
+            damaged: self.partition.damaged_to(),
+        };
+        if limits.end(limits.retention) > self.partition.local_start()
+            && self.partition.has_queues()
+        {
+            limits.unfinished =
+                self.partition.queue_tables().await.map_err(failed)?.retained_from();
         }
-        if end > self.partition.local_start() && self.partition.has_queues() {
-            end = self
-                .partition
-                .queue_tables()
-                .await
-                .map_err(failed)?
-                .retained_from()
-                .map_or(end, |retained| retained.min(end));
+        Ok(limits)
+    }
+}
+
+/// The first of `offsets` that is in none of `objects`, which are sorted.
+fn first_missing(
+    offsets: Range<Offset>,
+    objects: impl Iterator<Item = Range<Offset>>,
+) -> Option<Offset> {
+    let next = objects
+        .fold(offsets.start, |next, object| if object.contains(&next) { object.end } else { next });
+    (next < offsets.end).then_some(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn eviction_spares_what_queues_need_and_what_is_not_uploaded() {
+        // Retention, deduplication, unfinished, damaged, and the result with 100 offsets uploaded.
+        for (retention, deduplication, unfinished, damaged, end) in [
+            (0, None, None, 0, 0),
+            (50, None, None, 0, 50),
+            (150, None, None, 0, 100),
+            (50, Some(30), Some(40), 0, 30),
+            (50, Some(30), Some(0), 0, 0),
+            (50, Some(70), Some(80), 0, 50),
+            (50, Some(30), Some(20), 60, 60),
+            (0, None, None, 150, 100),
+        ] {
+            let limits = Limits {
+                retention: Offset(retention),
+                deduplication: deduplication.map(Offset),
+                unfinished: unfinished.map(Offset),
+                damaged: Offset(damaged),
+            };
+            assert_eq!(limits.end(Offset(100)), Offset(end), "{limits:?}");
         }
-        Ok(end)
+    }
+
+    #[test]
+    fn a_hole_is_found_before_between_and_after_the_objects() {
+        let offsets = |range: Range<u64>| Offset(range.start)..Offset(range.end);
+        for (wanted, missing) in [
+            (10..30, None),
+            (15..25, None),
+            (5..5, None),
+            (9..30, Some(9)),
+            (10..40, Some(30)),
+            (31..41, Some(40)),
+        ] {
+            let objects = [10..20, 20..30, 31..40].into_iter().map(offsets);
+            assert_eq!(first_missing(offsets(wanted), objects), missing.map(Offset));
+        }
     }
 }

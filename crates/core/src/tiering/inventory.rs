@@ -18,6 +18,7 @@ use crate::partition::epoch_end;
 pub(super) struct Unreferenced {
     pub(super) kind: ObjectKind,
     pub(super) name: String,
+    pub(super) id: ObjectId,
     /// The term of its upload, unless a predecessor of the topic has uploaded it.
     pub(super) term: Option<Term>,
     /// Whether it may be the only copy of records that this log lacks.
@@ -50,6 +51,7 @@ pub(super) fn unreferenced<'a>(
                         found.insert(Unreferenced {
                             kind,
                             name: folder.object(id),
+                            id,
                             term: is_own.then_some(id.term),
                             is_orphaned,
                         });
@@ -91,7 +93,11 @@ fn is_unrestored(partition: &Partition, id: ObjectId) -> bool {
     end > partition.watermarks().progress.log_start && (is_in_gap || end > writes.handover.start)
 }
 
-async fn referenced(cx: &Context, partition: &Partition) -> Result<BTreeSet<ObjectId>, StoreError> {
+/// The committed manifest, and all objects that it names.
+pub(super) async fn referenced(
+    cx: &Context,
+    partition: &Partition,
+) -> Result<BTreeSet<ObjectId>, StoreError> {
     let archive = partition.archive();
     let manifest =
         partition.remote().expect("the broker has an object store").manifest(&archive).await?;

@@ -12,10 +12,11 @@ use tidelog_raft::Partition;
 use tidelog_state::partition::{ModeCommand, SourceCheckpoint};
 use tidelog_types::batch::Batch;
 use tidelog_types::sync::MutexExt;
-use tidelog_types::{ErrorCode, Offset, Term, Timestamp, TopicName};
+use tidelog_types::{ErrorCode, Offset, Term, TopicName};
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
+use super::decisions::{OutOfRange, confirms_anchor, is_older, trim_offset};
 use super::page::decided_end;
 use super::{Digest, Observation, Page, digests};
 use crate::mirror::link::Link;
@@ -117,18 +118,17 @@ impl Cursor {
     ) -> Result<(), Error> {
         let end = position.end;
         match fetched {
-            Fetched::OutOfRange { log_start } if log_start > end => {
-                self.skip(link, end, log_start).await?
-            }
-            // Retention has deleted the anchor.
-            Fetched::OutOfRange { log_start } if log_start > position.fetch_offset() => {}
-            Fetched::OutOfRange { .. } => {
-                return self
-                    .deny(
-                        link,
-                        format!("the source has lost records: its log ends before offset {end}"),
-                    )
-                    .await;
+            Fetched::OutOfRange { log_start } => {
+                match OutOfRange::explain(log_start, position.fetch_offset(), end) {
+                    OutOfRange::RecordsDeleted => self.skip(link, end, log_start).await?,
+                    OutOfRange::AnchorDeleted => {}
+                    OutOfRange::Truncated => {
+                        let problem = format!(
+                            "the source has lost records: its log ends before offset {end}"
+                        );
+                        return self.deny(link, problem).await;
+                    }
+                }
             }
             Fetched::Data(data) if data.high_watermark < end.to_wire() => {
                 let problem = format!(
@@ -203,14 +203,12 @@ impl Cursor {
         end: Offset,
     ) -> Result<bool, Error> {
         let page = Page::of(&self.core, data, anchor.offset, link.source.origin()).await?;
-        let mut found = page.digests_below(&self.core, end).await?;
-        // Compaction may have removed the last tombstones here, but not yet at the source.
+        let found = page.digests_below(&self.core, end).await?;
         let compacted = self.partition.watermarks().progress.compaction.tombstones_to;
-        found.retain(|digest| !(anchor.offset.next()..compacted).contains(&digest.offset));
         let problem = match page.defect {
             None if page.next == anchor.offset => return Ok(false),
             Some(defect) if page.next == anchor.offset => defect,
-            _ if found == [anchor] || found.is_empty() && page.has_holes => return Ok(true),
+            _ if confirms_anchor(anchor, found, page.has_holes, compacted) => return Ok(true),
             _ => format!(
                 "the source has lost records: its log differs from the copy at offset {}",
                 anchor.offset
@@ -241,9 +239,7 @@ impl Cursor {
         if let Some(defect) = page.defect {
             return self.stop(link, defect).await;
         }
-        if !link.settings.has_own_retention {
-            self.trim(link, log_start.min(page.next)).await?;
-        }
+        self.trim(link, log_start, page.next, link.settings.has_own_retention).await?;
         let saved = &self.partition.write_state().source;
         let interval = retention.map(|retention| (retention / 4).max(Duration::from_secs(1)));
         let is_due = saved.caught_up.is_none()
@@ -262,11 +258,7 @@ impl Cursor {
             warn!(mirror = link.name, topic = %self.topic, %partition, from = %end, to = %log_start, "the source deleted records before they were copied");
         }
         self.append(link, end, Vec::new(), log_start).await?;
-        if has_records && link.settings.has_own_retention {
-            Ok(())
-        } else {
-            self.trim(link, log_start).await
-        }
+        self.trim(link, log_start, log_start, has_records && link.settings.has_own_retention).await
     }
 
     async fn append(
@@ -287,10 +279,15 @@ impl Cursor {
         .await
     }
 
-    async fn trim(&self, link: &Link, to: Offset) -> Result<(), Error> {
-        if to <= self.partition.watermarks().progress.log_start {
-            return Ok(());
-        }
+    async fn trim(
+        &self,
+        link: &Link,
+        source_start: Offset,
+        end: Offset,
+        keeps_records: bool,
+    ) -> Result<(), Error> {
+        let start = self.partition.watermarks().progress.log_start;
+        let Some(to) = trim_offset(source_start, start, end, keeps_records) else { return Ok(()) };
         self.partition
             .trim(to)
             .await
@@ -329,10 +326,4 @@ impl Cursor {
                 .delete_retention,
         )
     }
-}
-
-fn is_older(time: Option<Timestamp>, now: Timestamp, age: Option<Duration>) -> bool {
-    time.zip(age).is_some_and(|(time, age)| {
-        u128::try_from(now.0.saturating_sub(time.0)).is_ok_and(|ms| ms > age.as_millis())
-    })
 }

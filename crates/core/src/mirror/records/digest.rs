@@ -13,7 +13,7 @@ use crate::{Core, Error};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::mirror) struct Digest {
     pub(in crate::mirror) offset: Offset,
-    hash: u64,
+    pub(super) hash: u64,
 }
 
 /// Returns the digests of all records in `batches`, in order.

@@ -6,6 +6,7 @@
 
 mod copier;
 mod cursor;
+mod decisions;
 mod digest;
 mod observation;
 mod page;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tidelog_remote::ObjectKind;
-use tidelog_types::{LogIndex, canary};
+use tidelog_types::{LogIndex, Term, canary};
 use tokio::time::Instant;
 
 use super::Leader;
@@ -39,6 +39,30 @@ impl Sweeper {
     }
 }
 
+/// The garbage that one sweep has found.
+struct Sweep {
+    /// The objects to delete now.
+    due: BTreeSet<Unreferenced>,
+    /// The objects that a reader of an older manifest may still need.
+    waiting: BTreeSet<Unreferenced>,
+}
+
+impl Sweep {
+    /// Decides for the leader of `term`, whose last sweep left `waited` in the store.
+    fn plan(
+        mut unreferenced: BTreeSet<Unreferenced>,
+        waited: &BTreeSet<Unreferenced>,
+        term: Term,
+    ) -> Self {
+        // A later leader may be about to commit its uploads.
+        unreferenced.retain(|object| {
+            canary!(SweepNotFenced) || !object.is_orphaned && object.term <= Some(term)
+        });
+        let (due, waiting) = unreferenced.into_iter().partition(|object| waited.contains(object));
+        Self { due, waiting }
+    }
+}
+
 impl Leader<'_> {
     pub(super) fn is_sweep_due(&self) -> bool {
         let archive = self.partition.archive();
@@ -53,24 +77,26 @@ impl Leader<'_> {
     pub(super) async fn sweep(&mut self) -> Result<(), StoreError> {
         self.sweeper.due = soon(&self.cx);
         let version = self.version();
-        let mut garbage = inventory::unreferenced(&self.cx, &self.partition).await?;
-        // A later leader may be about to commit its uploads.
-        garbage.retain(|object| {
-            canary!(SweepNotFenced) || !object.is_orphaned && object.term <= Some(self.term)
-        });
-        if !garbage.is_empty() && !canary!(SweepNotFenced) {
+        let unreferenced = inventory::unreferenced(&self.cx, &self.partition).await?;
+        let Sweep { due, waiting } = Sweep::plan(unreferenced, &self.sweeper.garbage, self.term);
+        let is_clean = due.is_empty() && waiting.is_empty();
+        if !is_clean && !canary!(SweepNotFenced) {
             self.supersede_other_manifests().await?;
         }
+        if !due.is_empty() && !canary!(SweepNotFenced) {
+            let referenced = inventory::referenced(&self.cx, &self.partition).await?;
+            let needed = due.iter().find(|object| referenced.contains(&object.id));
+            assert_eq!(needed, None, "deleted objects are not in the manifest");
+        }
         for kind in ObjectKind::ALL {
-            let due =
-                garbage.intersection(&self.sweeper.garbage).filter(|object| object.kind == kind);
-            let names = due.map(|object| object.name.clone()).collect();
+            let objects = due.iter().filter(|object| object.kind == kind);
+            let names = objects.map(|object| object.name.clone()).collect();
             self.cx.delete(names).await?;
         }
         self.sweeper = Sweeper {
             due: Instant::now() + self.cx.core.config.remote.delete_after.0,
-            clean_at: garbage.is_empty().then_some(version),
-            garbage: &garbage - &self.sweeper.garbage,
+            clean_at: is_clean.then_some(version),
+            garbage: waiting,
         };
         Ok(())
     }
@@ -92,4 +118,47 @@ impl Leader<'_> {
 
 fn soon(cx: &Context) -> Instant {
     Instant::now() + DELAY_MAX.min(cx.core.config.remote.delete_after.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use tidelog_state::archive::ObjectId;
+
+    use super::*;
+
+    fn object(term: Option<u64>, is_orphaned: bool) -> BTreeSet<Unreferenced> {
+        let id = ObjectId::new(1, Term(1), 0);
+        [Unreferenced {
+            kind: ObjectKind::Data,
+            name: "object".into(),
+            id,
+            term: term.map(Term),
+            is_orphaned,
+        }]
+        .into()
+    }
+
+    #[test]
+    fn garbage_is_deleted_by_the_second_sweep_unless_it_is_orphaned_or_from_a_later_term() {
+        for (term, is_orphaned, deleted) in [
+            (None, false, 1),
+            (Some(4), false, 1),
+            (Some(5), false, 1),
+            (Some(6), false, 0),
+            (Some(4), true, 0),
+            (None, true, 0),
+        ] {
+            let listed = object(term, is_orphaned);
+            let first = Sweep::plan(listed.clone(), &BTreeSet::new(), Term(5));
+            assert_eq!((first.due.len(), first.waiting.len()), (0, deleted), "{listed:?}");
+            let second = Sweep::plan(listed.clone(), &listed, Term(5));
+            assert_eq!((second.due.len(), second.waiting.len()), (deleted, 0), "{listed:?}");
+        }
+    }
+
+    #[test]
+    fn an_object_that_is_referenced_again_is_kept() {
+        let sweep = Sweep::plan(BTreeSet::new(), &object(Some(5), false), Term(5));
+        assert!(sweep.due.is_empty() && sweep.waiting.is_empty());
+    }
 }
