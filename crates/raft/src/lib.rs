@@ -121,6 +121,7 @@ mod config;
 mod coordinator;
 mod deprecated;
 mod environment;
+mod follower_reads;
 mod link;
 mod metadata;
 mod node;

@@ -22,7 +22,7 @@ use tokio_stream::StreamExt;
 use super::server::{Host, RequestHandler, not_here};
 use super::{STREAM_WINDOW, wire};
 use crate::config::{Entry, Proposal, TypeConfig};
-use crate::replica::follower_reads::FollowerReads;
+use crate::follower_reads::FollowerReads;
 use crate::runtime::mpsc;
 use crate::store::disk_space::DiskSpace;
 

@@ -27,7 +27,7 @@ use super::wire::Candidacy;
 use super::{read_log, wire};
 use crate::config::{TypeConfig, Vote};
 use crate::environment::executor::Executor;
-use crate::replica::follower_reads::FollowerReads;
+use crate::follower_reads::FollowerReads;
 use crate::runtime::mpsc;
 use crate::store::disk_space::DiskSpace;
 

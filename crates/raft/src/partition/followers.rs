@@ -3,7 +3,7 @@
 use tidelog_types::{NodeId, Offset};
 
 use super::Partition;
-use crate::replica::follower_reads::DELAY_MAX;
+use crate::follower_reads::DELAY_MAX;
 use crate::replica::leadership::Role;
 
 impl Partition {

@@ -12,9 +12,9 @@ use tidelog_types::{LogIndex, LogPosition, NodeId, Term};
 use tracing::debug;
 
 use super::Replica;
-use super::follower_reads::FollowerReads;
 use super::leadership::Role;
 use crate::config::{TypeConfig, Vote, log_id};
+use crate::follower_reads::FollowerReads;
 use crate::link::server::RequestHandler;
 use crate::link::wire::Candidacy;
 use crate::store::applier::as_snapshot;
