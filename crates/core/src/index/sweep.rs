@@ -65,7 +65,8 @@ pub(super) fn sweep(
             _ if kind == ID => decode_id(&row.1)?.1 < since,
             Some(removed) => removed.covers(row, page.get(index + 1))?,
             None => {
-                // The keys can be many, so skip them while the log has lost no records.
+                // The log has lost no records, so no current key row is obsolete. The sweep skips
+                // those rows, because there can be millions.
                 next = Some(position.key(kind, &LAST));
                 break;
             }

@@ -78,7 +78,8 @@ impl<'a> Rules<'a> {
                 "FIELD_NAMED_TYPE_CHANGED"
             }
             (Some(ours), Some(theirs)) if is_same_encoding => {
-                // The schemas' own messages are all compared by name.
+                // The caller pairs the schemas' own messages by name and compares them. Only a
+                // field leads to an imported message, so it must be compared here.
                 if ours.is_imported || theirs.is_imported {
                     self.messages(check, reader.target, writer.target);
                 }

@@ -170,7 +170,8 @@ impl Channel {
                         &Method::BasicNack { delivery_tag, multiple: false, requeue: false },
                     );
                 }
-                // The queue's overflow setting asks for this.
+                // The full queue is set to reject publishes. Without publisher confirms, the broker
+                // drops the message and keeps the channel open.
                 (None, Err(error)) if is_overflow(&error) => {}
                 // A nack could not say what is wrong with the message.
                 (_, Err(error)) => {

@@ -195,7 +195,8 @@ impl Status {
     /// Whether the next restart is safe.
     fn is_safe(&self) -> bool {
         let is_known = |it: &BrokerStatus| it.problem.is_none() && it.authorization.is_known();
-        // Until the brokers connect with TLS, `enforce` belongs to a later restart.
+        // If the next restart sets the internal listener to `prefer`, the operator does not enforce
+        // ACLs yet. Obstacles to `enforce` then don't make that restart unsafe.
         let prefers_next = |step: &NextStep| (&*step.listener, step.mode) == ("internal", "prefer");
         self.brokers.iter().all(is_known)
             && self.next_steps.iter().all(|step| step.safe)

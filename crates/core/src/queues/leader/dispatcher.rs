@@ -212,7 +212,8 @@ impl Dispatcher {
                 active.consumers.restart_idle_time();
             }
         }
-        // A queue's id is the index of its creation, so a queue above this index may still exist.
+        // A queue's id is the metadata index of its creation. This broker has not applied the
+        // creation of a queue with a higher id yet, so it must not remove that queue's state.
         let applied =
             machine.applied().unwrap_or_default().index.0 + machine.tiering().queue_id_base();
         let ids = self.queues.keys().chain(self.unknown.keys()).copied();

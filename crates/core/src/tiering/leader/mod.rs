@@ -123,7 +123,9 @@ impl<'a> Leader<'a> {
             (TierMode::On, None) if self.stable_end().0 > 0 => self.open_archive().await?,
             (_, None) => return Ok(Step::Idle),
             (TierMode::Deleting, _) => self.close_archive().await?,
-            // A replica that lost the end of its log may have evicted what its manifest does not list.
+            // After losing the end of its log, this replica may have a manifest that ends before
+            // its first segment. Uploads cannot continue until a repair lists the evicted records
+            // again.
             _ if self.upload_start() < self.partition.local_start() => {
                 self.repair(&BTreeSet::new()).await?
             }
