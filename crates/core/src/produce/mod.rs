@@ -89,8 +89,8 @@ impl Appender {
         acknowledge(self.session.clone(), admitted).map_ok(|ack| ack.appended).err_into()
     }
 
-    /// Waits until the caller is within its quota, which [`Appender::append_when_ready`] only
-    /// charges.
+    /// Waits until the caller is within its quota, which [`Appender::append_with_record_errors`]
+    /// only charges.
     ///
     /// # Errors
     /// If that would take beyond `deadline`.
@@ -98,9 +98,8 @@ impl Appender {
         self.session.wait_for_quota(QuotaKey::ProduceRate, deadline).await
     }
 
-    /// Like [`Appender::append`], but retries until `deadline` while a memory or queue limit
-    /// rejects the batch. Once the batch is queued or has failed, returns a future for its
-    /// acknowledgement.
+    /// Like [`Appender::append_with_record_errors`], but the error does not name the invalid records.
+    #[deprecated(note = "use `append_with_record_errors`")]
     pub async fn append_when_ready(
         &mut self,
         at: PartitionRef<'_>,
@@ -111,7 +110,9 @@ impl Appender {
         self.append_with_record_errors(at, batch, transaction, deadline).await.err_into().boxed()
     }
 
-    /// Like [`Appender::append_when_ready`], but the error also names the invalid records.
+    /// Like [`Appender::append`], but retries until `deadline` while a memory or queue limit
+    /// rejects the batch. Once the batch is queued or has failed, returns a future for its
+    /// acknowledgement. The error names any invalid records.
     pub async fn append_with_record_errors(
         &mut self,
         at: PartitionRef<'_>,

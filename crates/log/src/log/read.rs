@@ -35,11 +35,13 @@ impl Log {
     /// Like [`Log::read`], but only copies from the cache and never blocks. Returns `None` if
     /// `from` is not cached or there is nothing to read.
     #[must_use]
+    #[deprecated(note = "use `share_cached`")]
     pub fn read_in_memory(&self, from: Offset, until: Offset, bytes_max: usize) -> Option<Read> {
         self.share_cached(from, until, bytes_max).map(|batches| Read::copied(batches, from))
     }
 
-    /// Like [`Log::read_in_memory`], but the batches share their bytes with the cache.
+    /// Returns batches that share their bytes with the cache, and never blocks. Returns `None` if
+    /// `from` is not cached or there is nothing to read.
     #[must_use]
     pub fn share_cached(
         &self,

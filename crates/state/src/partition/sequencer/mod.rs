@@ -136,12 +136,14 @@ impl Sequencer {
     /// The number of entries that the caller has taken to propose to Raft, and whose results are
     /// not known yet.
     #[must_use]
+    #[deprecated(note = "Tidelog does not use this count")]
     pub fn entries_in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
     /// How many accepted batches are waiting to be put into the next entry.
     #[must_use]
+    #[deprecated(note = "Tidelog does not use this count")]
     pub fn batches_open(&self) -> usize {
         self.open.len()
     }
