@@ -70,6 +70,9 @@ impl Drop for Dev {
         // The process may already have exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
+        if let Some(dir) = &self.dir {
+            crate::panics::assert_none_in(dir.path());
+        }
     }
 }
 

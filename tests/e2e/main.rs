@@ -15,6 +15,7 @@
 //!   code.
 //! - `TIDELOG_E2E_SEED=N` repeats the random choices of a failed run, which prints its seed.
 //!
+//! A test also fails if a broker has panicked.
 //! A failed test keeps its data, logs and acks, and prints their location.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -60,6 +61,7 @@ mod moves;
 mod network;
 mod open_files;
 mod overload;
+mod panics;
 mod pauses;
 mod pipes;
 mod queues;

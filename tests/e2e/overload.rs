@@ -96,8 +96,6 @@ async fn memory_stays_within_the_limits_under_overload_and_malice() {
         metrics["tidelog_calls"] < 40.0 && used.iter().all(|used| *used < MIB as f64)
     })
     .await;
-    let log = std::fs::read_to_string(stage.cluster.broker(victim).log()).unwrap();
-    assert!(!log.contains("panicked"), "{log}");
     stage.audit(load, &acks).await;
 }
 

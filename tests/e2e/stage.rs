@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
 use crate::command::BINARY;
+use crate::panics;
 use crate::witness::Witness;
 
 /// Limits concurrent clusters. Two saturate two cores, and more would cause timeouts.
@@ -197,11 +198,13 @@ impl Stage {
 
 impl Drop for Stage {
     fn drop(&mut self) {
-        if std::thread::panicking()
+        let panic = panics::first_in(self.dir());
+        if (std::thread::panicking() || panic.is_some())
             && let Some(dir) = self.dir.take()
         {
             println!("kept: {}", dir.keep().display());
         }
+        assert_eq!(panic, None, "a broker panicked");
     }
 }
 

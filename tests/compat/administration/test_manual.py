@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 from harness.cli import Cli
-from harness.processes import TIMEOUT_S, Process, wait_until
+from harness.processes import TIMEOUT_S, Process, assert_no_panic, wait_until
 
 pytestmark = pytest.mark.tidelog_only
 
@@ -47,6 +47,7 @@ def dev(binary, folder, *flags):
         cluster.wait_for_line("Ctrl-C stops the cluster")
         yield Cli(binary, re.search(r"clients (\S+)", "".join(cluster.lines()))[1])
         cluster.stop()
+    assert_no_panic(folder.glob("dev/*.log"))
 
 
 def run_on_terminal(text, folder):

@@ -12,7 +12,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
 from .cli import Cli
-from .processes import TIMEOUT_S, Command, Process, free_port, run, wait_until
+from .processes import TIMEOUT_S, Command, Process, assert_no_panic, free_port, run, wait_until
 
 
 class Cluster(ABC):
@@ -43,6 +43,7 @@ class Cluster(ABC):
         for broker, process in self.brokers.items():
             process.kill()
             shutil.rmtree(self._data_dir(broker), ignore_errors=True)
+        assert_no_panic(self.folder.glob("broker*.err"))
 
     def start(self, broker: int) -> None:
         self.brokers[broker] = Process(self._command(broker), self.folder / f"broker{broker}")

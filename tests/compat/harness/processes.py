@@ -7,7 +7,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Self, TypeVar
 
@@ -75,6 +75,13 @@ def run(
     return done
 
 
+def assert_no_panic(logs: Iterable[Path]) -> None:
+    """Fails if a log has a Rust panic. A broker survives many, so a test could miss them."""
+    for log in logs:
+        _, found, rest = log.read_text(errors="replace").partition("panicked at")
+        assert not found, f"{log}: {found}{rest[:1000]}"
+
+
 class Process:
     """A background process that appends its output to `LOG.out` and `LOG.err`."""
 
@@ -97,6 +104,7 @@ class Process:
 
     def __exit__(self, *_: object) -> None:
         self.kill()
+        assert_no_panic([self._stderr])
 
     def has_exited(self) -> bool:
         return self._child.poll() is not None

@@ -30,8 +30,8 @@ class SecuredSite(Site, SecuredTidelog):
         return super().__enter__()
 
     def __exit__(self, *_):
-        super().__exit__()
         self.provider.__exit__()
+        super().__exit__()
 
 
 class SecuredSource(Source):

@@ -60,6 +60,7 @@ fn local(port: u16) -> HostPort {
 
 /// The configurations for a cluster of `count` brokers.
 pub(crate) async fn configs(count: u32, data: &[PathBuf]) -> Vec<Config> {
+    crate::panics::exit_at_a_broker_panic();
     let ports = free_ports(count as usize * 3).await;
     let port = |id: u32, listener: usize| local(ports[(id as usize - 1) * 3 + listener]);
     let initial_brokers: Vec<_> =

@@ -13,6 +13,7 @@ mod kafka;
 mod life;
 mod limits;
 mod metrics;
+mod panics;
 mod produce_and_fetch;
 mod queues;
 mod rates;
