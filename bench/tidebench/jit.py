@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from pathlib import Path
 
-from .processes import CLOCK_TICKS
+from .processes import cpu_seconds
 
 # HotSpot's thread names, which Linux truncates to 15 bytes.
 COMPILER_THREADS = ("C1 CompilerThre", "C2 CompilerThre")
@@ -15,12 +15,10 @@ def compiler_seconds(pids: Iterable[int]) -> dict[int, float]:
     for pid in pids:
         for thread in Path(f"/proc/{pid}/task").iterdir():
             try:
-                head, _, tail = (thread / "stat").read_text().rpartition(")")
+                if (thread / "comm").read_text().rstrip("\n").endswith(COMPILER_THREADS):
+                    seconds[int(thread.name)] = cpu_seconds(f"{pid}/task/{thread.name}")
             except (FileNotFoundError, ProcessLookupError):
                 continue  # The thread has ended.
-            if head.endswith(COMPILER_THREADS):
-                user, system = tail.split()[11:13]
-                seconds[int(thread.name)] = (int(user) + int(system)) / CLOCK_TICKS
     return seconds
 
 

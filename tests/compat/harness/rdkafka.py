@@ -117,7 +117,7 @@ class Rdkafka:
             admin = AdminClient(self._config(bootstrap_servers=address))
 
             def is_known(admin: AdminClient = admin) -> bool:
-                found = admin.list_topics(timeout=TIMEOUT_S).topics.get(topic)
+                found = list_topics(admin).get(topic)
                 return bool(found) and partitions == sum(
                     partition.leader >= 0 for partition in found.partitions.values()
                 )
