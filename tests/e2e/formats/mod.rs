@@ -127,6 +127,11 @@ fn the_formats_of_every_release_have_a_sample() {
     let releases = [
         ("09ebec9", "3", "metadata snapshot\t4\ngroup snapshot\t1\n"),
         ("feaf9230", "10", "metadata snapshot\t9\npartition snapshot\t4\ngroup snapshot\t3\n"),
+        (
+            "a046c4bb",
+            "14",
+            "metadata snapshot\t13\npartition snapshot\t8\ngroup snapshot\t4\narchive\t1\n",
+        ),
     ];
     for (release, folder, snapshots) in releases {
         let formats = fs::read_to_string(home().join(folder).join("formats.txt")).unwrap();
