@@ -9,26 +9,36 @@ on:
 permissions:
   contents: read
 
+env:
+  RUSTUP_TOOLCHAIN: 1.95.0
+
 jobs:
   build:
     strategy:
       matrix:
-        # The oldest Ubuntu, because the binary needs a glibc as new as the build machine's.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm, macos-14]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - name: Install Rust
-        run: rustup toolchain install stable --profile minimal && rustup default stable
+        run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: Check that the tag names the version
         run: test "v$(cargo pkgid tidelog | sed 's/.*[#@]//')" = "$GITHUB_REF_NAME"
+      # The binary needs a glibc as new as the one that it was built with.
+      - name: Build with the glibc of Ubuntu 22.04
+        if: runner.os == 'Linux'
+        run: |
+          docker run --rm --user "$(id -u):$(id -g)" --volume "$HOME:$HOME" --workdir "$PWD" \
+            --env HOME --env PATH --env RUSTUP_TOOLCHAIN buildpack-deps:jammy \
+            cargo build --locked --profile dist
       - run: cargo build --locked --profile dist
+        if: runner.os != 'Linux'
       - run: target/dist/tidelog demo
       # The chart is the same for all platforms, so only one runner packages it.
-      - run: deploy/release/build ${{ matrix.runner != 'ubuntu-22.04' && '--no-chart' || '' }}
+      - run: deploy/release/build ${{ matrix.runner != 'ubuntu-24.04' && '--no-chart' || '' }}
       - name: Keep each platform's checksums apart
         run: mv target/release-files/SHA256SUMS "target/release-files/$RUNNER_OS-$RUNNER_ARCH.sums"
       - uses: actions/upload-artifact@v4
@@ -39,7 +49,7 @@ jobs:
 
   draft:
     needs: build
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
