@@ -121,7 +121,8 @@ fn is_tidelog(word: &String) -> bool {
 /// flags.
 fn cargo_args(cargo: &[String], args: &[String]) -> Option<Vec<String>> {
     let others = ["-p", "--example", "--bin", "--manifest-path"];
-    let of_another = cargo.iter().any(|word| others.contains(&word.as_str()));
+    let of_another = cargo.iter().any(|word| others.contains(&word.as_str()))
+        && !cargo.iter().any(|word| word == "tidelog-dev");
     let takes_commands = args.first().is_some_and(|word| !word.starts_with('-'));
     (cargo[0] == "run" && !of_another && takes_commands).then(|| args.to_vec())
 }
