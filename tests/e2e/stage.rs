@@ -20,9 +20,10 @@ use crate::command::BINARY;
 use crate::panics;
 use crate::witness::Witness;
 
-/// Limits concurrent clusters. Two saturate two cores, and more would cause timeouts.
+/// Limits concurrent clusters. Most of them wait for timers, but too many under load would
+/// cause timeouts on two cores.
 static STAGES: Semaphore = Semaphore::const_new(STAGES_MAX);
-const STAGES_MAX: usize = 2;
+const STAGES_MAX: usize = 3;
 
 /// A generous timeout for steps that take about a second, so that a busy machine does not fail
 /// tests.
