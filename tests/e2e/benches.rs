@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::command::run;
+use crate::share::Share;
 use crate::stage::Stage;
 
 const FAILED: i32 = 1;
@@ -86,8 +87,9 @@ async fn loads_give_sane_figures_and_leave_no_topic() {
     assert!(number(&bench("consume --topic orders --records 10"), "records") >= 10.0);
 }
 
-#[test]
-fn failover_tells_each_pause_and_audits_what_was_acked() {
+#[tokio::test]
+async fn failover_tells_each_pause_and_audits_what_was_acked() {
+    let _machine = Share::Third.reserve().await;
     for way in [&["--rounds", "2"][..], &["--rounds", "1", "--freeze", "--size", "20"]] {
         let mut words = vec!["failover", "--rate", "2000"];
         words.extend(way);
@@ -104,8 +106,9 @@ fn failover_tells_each_pause_and_audits_what_was_acked() {
     }
 }
 
-#[test]
-fn partitions_tell_what_they_cost_and_what_a_lost_broker_costs() {
+#[tokio::test]
+async fn partitions_tell_what_they_cost_and_what_a_lost_broker_costs() {
+    let _machine = Share::Third.reserve().await;
     let item = bench(&["partitions", "--count", "8", "--settle", "0", "--idle", "1"]);
     for field in [
         "empty_ready_ms",
@@ -128,8 +131,9 @@ fn partitions_tell_what_they_cost_and_what_a_lost_broker_costs() {
     }
 }
 
-#[test]
-fn pressure_tells_the_latency_beside_each_kind() {
+#[tokio::test]
+async fn pressure_tells_the_latency_beside_each_kind() {
+    let _machine = Share::Third.reserve().await;
     let item = bench(&[
         "pressure",
         "--rounds",
@@ -149,8 +153,9 @@ fn pressure_tells_the_latency_beside_each_kind() {
     assert!((number(&beside[0], "p99_ratio") - 1.0).abs() < 1e-9, "{item}");
 }
 
-#[test]
-fn disk_tells_every_way_to_write_and_leaves_no_file() {
+#[tokio::test]
+async fn disk_tells_every_way_to_write_and_leaves_no_file() {
+    let _machine = Share::Third.reserve().await;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
     let item = bench(&["disk", "--mib", "1", "--dir", path]);

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::command::tidelog;
+use crate::share::Share;
 use crate::stage::{POLL, Stage, WAIT_MAX, until, within};
 
 const GROUP: &str = "billing";
@@ -176,6 +177,7 @@ async fn a_large_group_settles_with_the_fewest_moves() {
     const MEMBERS: usize = 63;
     /// The number of members that run as separate processes.
     const COMMANDS: usize = 2;
+    let _machine = Share::Whole.reserve().await;
     let mut stage = Stage::new().await;
     stage.start_all().await;
     topic(&stage.client().await, PARTITIONS).await;

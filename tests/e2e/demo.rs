@@ -6,10 +6,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::command::{run, tidelog};
+use crate::share::Share;
 use crate::stage::{Stage, TOPIC, until};
 
-#[test]
-fn demo_holds_its_audit_and_says_so_in_json() {
+#[tokio::test]
+async fn demo_holds_its_audit_and_says_so_in_json() {
+    let _machine = Share::Third.reserve().await;
     let ended = run(&["demo", "--records", "12000", "--producers", "3", "-o", "json"]).succeeded();
     let report: Value = serde_json::from_str(&ended.stdout).unwrap();
     let number =
@@ -30,8 +32,9 @@ fn demo_holds_its_audit_and_says_so_in_json() {
     assert!(report["brokers"].as_array().unwrap().iter().all(synced), "{report}");
 }
 
-#[test]
-fn demo_keeps_its_files_where_it_is_told_and_shows_the_audit() {
+#[tokio::test]
+async fn demo_keeps_its_files_where_it_is_told_and_shows_the_audit() {
+    let _machine = Share::Third.reserve().await;
     let dir = tempfile::tempdir().unwrap();
     let place = dir.path().join("run");
     let path = place.to_str().unwrap();

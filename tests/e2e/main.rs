@@ -75,6 +75,7 @@ mod rot;
 mod secrets;
 mod secured;
 mod security;
+mod share;
 mod stage;
 mod stops;
 mod tls_migration;

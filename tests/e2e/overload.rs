@@ -27,6 +27,7 @@ use tonic::codegen::http::Request;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
+use crate::share::Share;
 use crate::stage::{Stage, WAIT_MAX, acks_go_on, until, within};
 
 /// Low limits, so that they are easy to exceed.
@@ -48,6 +49,7 @@ const MIB: usize = 1 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn memory_stays_within_the_limits_under_overload_and_malice() {
+    let _machine = Share::TwoThirds.reserve().await;
     let mut stage = Stage::with(3, |setup| setup.settings = SETTINGS.parse().unwrap()).await;
     stage.start_all().await;
     stage.create_topic().await;

@@ -13,17 +13,12 @@ use tidelog::demo::{Error, Load, LoadSetup, connect, ledger_of, read_all};
 use tidelog::local::{LocalCluster, Setup};
 use tidelog_client::Client;
 use tidelog_client::admin::NewTopic;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
 use crate::command::BINARY;
 use crate::panics;
+use crate::share::{Reservation, Share};
 use crate::witness::Witness;
-
-/// Limits concurrent clusters. Most of them wait for timers, but too many under load would
-/// cause timeouts on two cores.
-static STAGES: Semaphore = Semaphore::const_new(STAGES_MAX);
-const STAGES_MAX: usize = 3;
 
 /// A generous timeout for steps that take about a second, so that a busy machine does not fail
 /// tests.
@@ -39,7 +34,7 @@ pub(crate) struct Stage {
     pub(crate) rng: StdRng,
     dir: Option<TempDir>,
     loads: u32,
-    _permit: SemaphorePermit<'static>,
+    _reservation: Reservation,
 }
 
 impl Stage {
@@ -50,19 +45,7 @@ impl Stage {
 
     /// `nodes` brokers, not started, with `change` applied to their setup.
     pub(crate) async fn with(nodes: u32, change: impl FnOnce(&mut Setup)) -> Self {
-        Self::taking(1, nodes, change).await
-    }
-
-    /// Like [`Stage::ready`], but no other cluster runs at the same time. For measurements.
-    pub(crate) async fn alone() -> Self {
-        let mut stage = Self::taking(STAGES_MAX, 3, |_| ()).await;
-        stage.start_all().await;
-        stage.create_topic().await;
-        stage
-    }
-
-    async fn taking(places: usize, nodes: u32, change: impl FnOnce(&mut Setup)) -> Self {
-        let permit = STAGES.acquire_many(places as u32).await.unwrap();
+        let reservation = Share::Third.reserve().await;
         let seed = match std::env::var("TIDELOG_E2E_SEED") {
             Ok(seed) => seed.parse().expect("TIDELOG_E2E_SEED is a number"),
             Err(_) => rand::random(),
@@ -74,7 +57,7 @@ impl Stage {
         change(&mut setup);
         let cluster = LocalCluster::create(&setup).unwrap();
         let rng = StdRng::seed_from_u64(seed);
-        Self { cluster, rng, dir: Some(dir), loads: 0, _permit: permit }
+        Self { cluster, rng, dir: Some(dir), loads: 0, _reservation: reservation }
     }
 
     /// Three brokers up and ready, with the topic and a leader for each partition.
@@ -83,6 +66,12 @@ impl Stage {
         stage.start_all().await;
         stage.create_topic().await;
         stage
+    }
+
+    /// Like [`Stage::ready`], but no other cluster runs at the same time. For measurements.
+    pub(crate) async fn alone() -> Self {
+        let _machine = Share::Whole.reserve().await;
+        Self::ready().await
     }
 
     pub(crate) fn dir(&self) -> &Path {

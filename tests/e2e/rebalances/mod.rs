@@ -20,6 +20,7 @@ use tidelog_proto::v1::{DescribeGroupRequest, DescribeGroupResponse, GroupOffset
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::share::Share;
 use crate::stage::{Stage, WAIT_MAX, rounds, within};
 use member::{End, Seat, groups};
 use producer::Producing;
@@ -41,6 +42,7 @@ const KILL_EVERY: u32 = 2;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rebalances_and_kills_skip_nothing_and_fence_zombies() {
+    let _machine = Share::TwoThirds.reserve().await;
     let mut stage = Stage::new().await;
     stage.start_all().await;
     let client = stage.client().await;
