@@ -32,7 +32,6 @@ use crate::world::{Dialer, Valve, Wires, World};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The id of the test cluster.
-pub(crate) const CLUSTER_ID: &str = "test-cluster";
 
 #[derive(Debug)]
 struct Nobody;
@@ -222,6 +221,12 @@ impl Cluster {
         let mut cluster = Self::reserved_in(nodes, config, dir, world, timings).await;
         cluster.start_all().await;
         cluster
+    }
+
+    /// A cluster id that no other test has. Nodes keep dialing a dead peer's port, which a node of
+    /// another test may have taken.
+    pub(crate) fn id(&self) -> String {
+        self.dir.path().file_name().unwrap().to_string_lossy().into_owned()
     }
 
     /// Starts the nodes that were reserved.
@@ -423,7 +428,7 @@ impl Cluster {
             connector: Arc::new(dialer),
             boot: world.boot.clone(),
         };
-        let mut config = NodeConfig::new(id, CLUSTER_ID.to_owned(), data);
+        let mut config = NodeConfig::new(id, self.id(), data);
         config.address = Some(address.to_string());
         config.learn_rate_max = self.learn_rate_max.unwrap_or(config.learn_rate_max);
         config.sleep_after = self.sleep_after.or(config.sleep_after);

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tonic::transport::Endpoint;
 
-use crate::cluster::{CLUSTER_ID, Cluster, TIMEOUT, Timings, batch, until};
+use crate::cluster::{Cluster, TIMEOUT, Timings, batch, until};
 
 fn wire(at: LogPosition) -> RaftLogId {
     RaftLogId { term: at.term.0, index: at.index.0 }
@@ -42,7 +42,7 @@ fn text(n: usize) -> String {
 
 /// Sends `ask` to `to` on a new connection and returns the response.
 async fn ask(cluster: &Cluster, from: NodeId, to: NodeId, ask: RequestBody) -> ResponseBody {
-    let (cluster_id, address) = (CLUSTER_ID.to_owned(), String::new());
+    let (cluster_id, address) = (cluster.id(), String::new());
     let hello = StreamHello { cluster_id, from: from.to_u64(), to: to.to_u64(), address };
     let group = cluster.group.to_bytes().to_vec().into();
     let request = RaftRequest { group, stream: 1, body: Some(ask) };
