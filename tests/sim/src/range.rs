@@ -172,7 +172,7 @@ fn run_one(seed: u64, seconds: u64, flag: Option<&str>) -> (End, Figures) {
 }
 
 /// The wall-clock timeout for one seed, so that a hung seed does not block the rest. A seed
-/// normally takes a second or two, but far longer on a busy machine.
+/// normally takes under a minute, but far longer on a busy machine.
 const SECONDS_MAX: &str = "3600";
 
 /// Runs one seed in its own process, optionally with more flags, which spaces separate.
