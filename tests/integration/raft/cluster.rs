@@ -31,8 +31,6 @@ use crate::world::{Dialer, Valve, Wires, World};
 /// The timeout for anything that a test waits for.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The id of the test cluster.
-
 #[derive(Debug)]
 struct Nobody;
 
