@@ -1,12 +1,10 @@
 //! Tasks that start on first use and are reached through their mailboxes.
 
-use std::fmt::Debug;
-
 use futures_util::FutureExt;
 use tidelog_types::sync::MutexExt;
 use tokio::sync::mpsc;
 
-use super::{Handle, Tasks};
+use super::{Handle, Key, Tasks};
 
 /// The number of messages that can wait for one task.
 const MAILBOX_MAX: usize = 1_024;
@@ -20,7 +18,7 @@ impl<M: Send + 'static> Handle for mpsc::Sender<M> {
     }
 }
 
-impl<K: Clone + Debug + Ord + Send + 'static, M: Send + 'static> Mailboxes<K, M> {
+impl<K: Key, M: Send + 'static> Mailboxes<K, M> {
     /// Returns the mailbox of a task, and spawns `run` if the task is not running.
     pub(crate) fn mailbox<F: Future<Output = ()> + Send + 'static>(
         &self,

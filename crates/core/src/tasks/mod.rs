@@ -7,13 +7,13 @@
 //!   broker would move the partition, and the input that caused the panic, to the next broker.
 //! - A task for one request or connection fails that request or connection.
 
+mod key;
 mod mailboxes;
 mod panics;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
 
@@ -22,6 +22,7 @@ use tidelog_types::sync::MutexExt;
 use tokio::task::AbortHandle;
 use tracing::warn;
 
+use self::key::Key;
 pub(crate) use self::mailboxes::Mailboxes;
 pub(crate) use self::panics::panics;
 pub use self::panics::report_panics;
@@ -46,7 +47,7 @@ struct Task<H> {
     abort: AbortHandle,
 }
 
-impl<K: Clone + Debug + Ord + Send + 'static, H: Handle> Tasks<K, H> {
+impl<K: Key, H: Handle> Tasks<K, H> {
     /// Returns the handle of the task for `key`, and calls `start` if there is no such task.
     pub(crate) fn get_or_spawn(
         &self,
@@ -83,7 +84,10 @@ impl<K: Clone + Debug + Ord + Send + 'static, H: Handle> Tasks<K, H> {
         let tasks = Arc::clone(&self.0);
         let run = async move {
             if AssertUnwindSafe(run).catch_unwind().await.is_err() {
-                warn!(?key, "a task panicked, and will start again on its next use");
+                warn!(
+                    subject = key.name(),
+                    "a task panicked, and will start again on its next use"
+                );
             }
             let mut tasks = tasks.locked();
             // A successor may have taken the key already.

@@ -5,6 +5,12 @@ use tokio::sync::oneshot;
 
 use super::*;
 
+impl Key for u8 {
+    fn name(&self) -> String {
+        self.to_string()
+    }
+}
+
 /// With the paused clock, this returns once no other task can run.
 async fn settle() {
     tokio::time::sleep(Duration::from_secs(1)).await;
