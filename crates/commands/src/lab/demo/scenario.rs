@@ -30,7 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) async fn run_scenario(args: &Args, dir: &Path) -> Result<Report, Error> {
     let seed = args.seed.unwrap_or_else(rand::random);
     if cfg!(debug_assertions) {
-        eprintln!("this is the dev build, which is only partly optimized; --release is faster");
+        eprintln!(
+            "this is the partly optimized dev build; `cargo run --release -- demo` is faster"
+        );
     }
     eprintln!("starting {BROKERS} brokers in {} (seed {seed})", dir.display());
     let setup = Setup::new(dir, BROKERS)?;
