@@ -58,8 +58,15 @@ async fn queues_leases_dead_letters_and_backups_of_a_release_open_whole() {
     assert!(progress.drops.is_empty() && described.summary.unprotected_reason.is_none());
     assert_eq!(jobs.settle(leased.receipt, Action::Ack).await.unwrap(), Outcome::Applied);
     assert_eq!(jobs.redrive().await.unwrap(), 1);
-    assert_eq!(receive("jobs"), "late\nready\nrejected\n");
-    assert!(client.queue("tap").describe().await.unwrap().summary.unprotected_reason.is_some());
+    // From feature level 15 on, a queue remembers its dead letters, and a redrive revives the original
+    // record. An older letter is appended as a new record.
+    let has_level_15 =
+        old(&["version", "-o", "json"]).item()["feature_levels"]["max"].as_u64() >= Some(15);
+    let order = if has_level_15 { "rejected\nlate\nready\n" } else { "late\nready\nrejected\n" };
+    assert_eq!(receive("jobs"), order);
+    // Only level 15 records that the creator of a second queue was allowed to protect it.
+    let tap = client.queue("tap").describe().await.unwrap().summary;
+    assert_eq!(tap.unprotected_reason.is_none(), has_level_15);
 
     mixed.tidelog(&["topic", "import", &backup, "--into", "copy"]);
     assert!(mixed.tidelog(&["queue", "create", "copy"]).stdout.contains("protected\tyes"));
