@@ -7,18 +7,22 @@ use tidelog_raft::{BoxedIo, Connector, Dial};
 use tidelog_tls::ClientTls;
 use tokio::time::timeout;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// A connector with its own TLS settings.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     plain: Arc<dyn Connector>,
     tls: Option<Arc<ClientTls>>,
+    /// The time for connecting, including the TLS handshake.
+    timeout: Duration,
 }
 
 impl Dialer {
-    pub(crate) fn new(plain: Arc<dyn Connector>, tls: Option<ClientTls>) -> Self {
-        Self { plain, tls: tls.map(Arc::new) }
+    pub(crate) fn new(
+        plain: Arc<dyn Connector>,
+        tls: Option<ClientTls>,
+        timeout: Duration,
+    ) -> Self {
+        Self { plain, tls: tls.map(Arc::new), timeout }
     }
 
     pub(super) const fn has_tls(&self) -> bool {
@@ -35,6 +39,7 @@ impl Connector for Dialer {
             let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
             Ok(Box::new(tls.connect(host, plain.await?).await?) as BoxedIo)
         };
-        Box::pin(async { timeout(CONNECT_TIMEOUT, dial).await? })
+        let within = self.timeout;
+        Box::pin(async move { timeout(within, dial).await? })
     }
 }

@@ -1,12 +1,15 @@
 //! Applies a source's TLS settings to its connections.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tidelog_raft::Connector;
 use tidelog_tls::{ClientTls, KeyFiles};
 
 use super::file::TlsFiles;
 use crate::outbound::Dialer;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads the certificates, which blocks. `protocols` are offered in the TLS handshake.
 pub(super) fn load(
@@ -19,5 +22,5 @@ pub(super) fn load(
         ClientTls::with_protocols(ca, identity, protocols)
     };
     let tls = files.cloned().map(load).transpose().map_err(|err| err.to_string())?;
-    Ok(Dialer::new(Arc::clone(plain), tls))
+    Ok(Dialer::new(Arc::clone(plain), tls, CONNECT_TIMEOUT))
 }

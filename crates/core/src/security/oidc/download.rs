@@ -1,14 +1,18 @@
 //! Downloads a small document over HTTPS. Redirects are not followed.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue};
 use hyper::{HeaderMap, StatusCode, Uri};
 use tidelog_tls::ClientTls;
+use tokio::time::timeout;
 
 use crate::Core;
 use crate::outbound::{Dialer, Failure, HttpClient};
 
+/// The time for a whole download, including reading the CA file and connecting.
+const TIMEOUT: Duration = Duration::from_secs(10);
 const BYTES_MAX: usize = 1 << 20;
 
 /// Kubernetes serves its discovery document only as the first type, and its keys only as the second.
@@ -21,7 +25,8 @@ pub(super) async fn get(
     ca: Option<PathBuf>,
     authorization: Option<HeaderValue>,
 ) -> Result<Vec<u8>, String> {
-    request(core, url, ca, authorization).await.map_err(|err| err.to_string())
+    let body = timeout(TIMEOUT, request(core, url, ca, authorization)).await;
+    body.map_err(|_| "the request timed out".to_owned())?.map_err(|err| err.to_string())
 }
 
 async fn request(
@@ -33,7 +38,7 @@ async fn request(
     let url: Uri = url.parse()?;
     let authority = url.authority().ok_or("the address has no host")?;
     let tls = core.env.blocking(move || ClientTls::for_https(ca)).await??;
-    let dialer = Dialer::new(core.tls.plain_connector(&core.env), Some(tls));
+    let dialer = Dialer::new(core.tls.plain_connector(&core.env), Some(tls), TIMEOUT);
     let mut headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(MEDIA_TYPES))]);
     headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
     let path = url.path_and_query().map_or("/", |path| path.as_str());
